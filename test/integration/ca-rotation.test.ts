@@ -1,6 +1,7 @@
 // Real daemons reach Glance through a TLS proxy whose CA is replaced while they are running.
 import { appendFile, writeFile } from 'node:fs/promises';
 import { join } from 'node:path';
+import { showJoinToken } from '@quarry/daemon';
 import {
   createCa,
   createCluster,
@@ -10,10 +11,9 @@ import {
   type Cluster,
 } from '@quarry/rig';
 import { afterAll, beforeAll, expect, test } from 'vitest';
-import { showJoinToken } from '../../packages/daemon/src/control/control-api.ts';
 import { query } from '../../packages/gateway/test/support/start-gateway.ts';
 import { describeWith } from '../setup/describe-with.ts';
-import { newImage, startSmallGlance } from './support/small-glance.ts';
+import { newImage, startSmallGlance, type SmallGlance } from './support/small-glance.ts';
 
 const headers = { 'x-auth-token': 'any', connection: 'close' };
 const [first, second] = [newImage(2), newImage(2)];
@@ -21,9 +21,9 @@ const UNTRUSTED = 'has a certificate that this host does not trust';
 
 describeWith(['openssl'], 'a cloud with a private CA', () => {
   let cluster: Cluster;
-  let glance: Awaited<ReturnType<typeof startSmallGlance>>;
+  let glance: SmallGlance;
   beforeAll(async () => {
-    cluster = await createCluster();
+    cluster = await createCluster({ daemons: 'in-process' });
     glance = await startSmallGlance([first, second]);
   });
   afterAll(async () => {
@@ -63,7 +63,7 @@ describeWith(['openssl'], 'a cloud with a private CA', () => {
     await front.restart(third);
     expect(second.bytes.equals((await download(second)).body)).toBe(true);
 
-    const { token } = await seeder.member().client.call(showJoinToken, {});
+    const { token } = await seeder.client.call(showJoinToken, {});
     const files = ['--config', join(cluster.root, 'new.toml'), '--data', join(cluster.root, 'new')];
     const joined = await cluster.run('join', token, ...files, '--no-start', '--glance', front.url, '--fast-unshelve');
     expect(joined.err).toMatch(/does not trust the TLS certificate.*\n.*ECONNREFUSED.*\n.*unable to verify/);

@@ -1,21 +1,86 @@
 // Tests `quarry compact` on real file systems. It must free space, and must never change an image, even after a
 // failure.
+import { spawn } from 'node:child_process';
 import { hash, randomBytes } from 'node:crypto';
-import { chown, open, readdir, readFile, rm, symlink, writeFile } from 'node:fs/promises';
-import { join } from 'node:path';
-import { until } from '@quarry/rig';
+import { once } from 'node:events';
+import { chmod, chown, mkdtemp, open, readdir, readFile, rm, stat, symlink, writeFile } from 'node:fs/promises';
+import { tmpdir } from 'node:os';
+import { join, resolve } from 'node:path';
+import { text } from 'node:stream/consumers';
+import { daemonScript, nodeCommand, until } from '@quarry/rig';
 import { startGlance } from '@quarry/rig/openstack';
 import { expect, onTestFinished, test } from 'vitest';
 import type { CompactReport } from '../../packages/dedup/src/compact/compact-directory.ts';
 import { describeWithGlance } from '../glance/describe-with-glance.ts';
 import { describeIf, hasLandlock, isInstalled } from '../setup/describe-with.ts';
-import { asUser, BASE_BYTES, createCompactSite, makeSnapshot, MIB, OWNER } from './support/compact-site.ts';
-import { canMount, POWER_FAILURE, onLoopDevice, REMOUNT, XFS } from './support/private-mount.ts';
+import { canMount, mountPrivately, POWER_FAILURE, onLoopDevice, REMOUNT, XFS } from './support/private-mount.ts';
 
-type Site = Awaited<ReturnType<typeof createCompactSite>>;
+const MIB = 2 ** 20;
+/** A user ID without a user name, as on an NFS server. */
+const OWNER = 42_415;
+const asUser = (id: number): string[] => ['setpriv', `--reuid=${id}`, `--regid=${OWNER}`, '--clear-groups'];
+
+const checkout = resolve(import.meta.dirname, '../..');
+const base = randomBytes(16 * MIB);
+const BASE_BYTES = base.length;
+
+/** Returns the base image with 1 MiB of new clusters inserted, which shifts the later clusters as in a qcow2 file. */
+function makeSnapshot(number: number): Buffer {
+  const at = ((1 + number) * 7 * MIB) / 16;
+  return Buffer.concat([base.subarray(0, at), randomBytes(MIB), base.subarray(at), randomBytes(512)]);
+}
+
+/** Mounts a file system for the images, on which `quarry compact` runs as an operator would run it. */
+async function createStore(mount = XFS) {
+  const root = await mkdtemp(join(tmpdir(), 'quarry-compact-'));
+  const directory = join(root, 'images');
+  await chmod(root, 0o755);
+  const disk = await mountPrivately(mount, directory);
+  onTestFinished(() => disk.close().then(() => rm(root, { recursive: true })));
+  // Bind-mount the checkout, because it may be in a directory that other users cannot access.
+  await disk.run(`chown ${OWNER}:${OWNER} "$0" && mkdir "$0.code" && mount --bind -o ro "${checkout}" "$0.code"`);
+  const quarry = nodeCommand(daemonScript).map((word) => word.replace(checkout, `${directory}.code`));
+
+  const start = (flags: readonly string[] = [], user: readonly string[] = []) => {
+    const [file = '', ...args] = [...disk.prefix, ...user, ...quarry, 'compact', directory, ...flags];
+    const child = spawn(file, args, { stdio: ['ignore', 'pipe', 'pipe'] });
+    onTestFinished(() => void child.kill('SIGKILL'));
+    const parts = [once(child, 'close'), text(child.stdout), text(child.stderr)] as const;
+    return { child, ended: Promise.all(parts).then(([[code], out, err]) => ({ code: code as number, out, err })) };
+  };
+  return {
+    ...disk,
+    root,
+    start,
+    async compact(flags: readonly string[] = [], user: readonly string[] = []): Promise<CompactReport> {
+      const outcome = await start(['--json', ...flags], user).ended;
+      expect(outcome).toMatchObject({ code: 0, err: '' });
+      return JSON.parse(outcome.out) as CompactReport;
+    },
+    async add(name: string, bytes: Uint8Array): Promise<void> {
+      await writeFile(join(disk.path, name), bytes, { mode: 0o640, flush: true });
+      await chown(join(disk.path, name), OWNER, OWNER);
+    },
+    /** Returns, for each image, the metadata and content hash that compaction must not change. */
+    async describeImages(): Promise<string[]> {
+      const names = (await readdir(disk.path)).filter((name) => !/^[.]|^lost/.test(name)).sort();
+      return await Array.fromAsync(names, async (name) => {
+        const { ino, mtimeNs, ctimeNs } = await stat(join(disk.path, name), { bigint: true });
+        return [name, ino, mtimeNs, ctimeNs, hash('sha256', await readFile(join(disk.path, name)))].join(' ');
+      });
+    },
+    /** Returns the number of bytes that the kernel has read from the loop device. */
+    async countReadBytes(): Promise<number> {
+      const fields = await disk.run('cat "/sys/dev/block/$(mountpoint -d "$0")/stat"');
+      return Number(fields.trim().split(/\s+/)[2]) * 512;
+    },
+  };
+}
+
+type Site = Awaited<ReturnType<typeof createStore>>;
 
 async function siteWith(snapshots: number, mount = XFS): Promise<Site> {
-  const site = await createCompactSite(mount);
+  const site = await createStore(mount);
   for (let number = 0; number < snapshots; number += 1) await site.add(`snapshot-${number}`, makeSnapshot(number));
   await site.run(REMOUNT);
   return site;
@@ -31,6 +96,9 @@ async function pauseInTheMiddle(site: Site) {
 }
 
 const inMib = (bytes: number): number => Math.round(bytes / MIB);
+const BTRFS = onLoopDevice('mkfs.btrfs');
+/** RHEL's kernels, for example, have no btrfs. */
+const hasBtrfs = await canMount(BTRFS);
 const canRun = isInstalled('xfsprogs') && hasLandlock() && (await canMount(XFS));
 
 describeIf(canRun ? [] : ['root, Landlock and xfsprogs'], 'quarry compact', () => {
@@ -71,7 +139,7 @@ describeIf(canRun ? [] : ['root, Landlock and xfsprogs'], 'quarry compact', () =
   });
 
   test('deduplicates nearly all of a snapshot whose image was derived from another image by scattered changes', async () => {
-    const site = await createCompactSite();
+    const site = await createStore();
     const image = randomBytes(48 * MIB);
     await site.add('base', image);
     for (let at = 0; at < image.length; at += MIB / 4) randomBytes(8).copy(image, at);
@@ -120,7 +188,7 @@ describeIf(canRun ? [] : ['root, Landlock and xfsprogs'], 'quarry compact', () =
 
   test.for([
     { reason: 'on ext4', mount: onLoopDevice('mkfs.ext4') },
-    { reason: 'on btrfs', mount: onLoopDevice('mkfs.btrfs') },
+    ...(hasBtrfs ? [{ reason: 'on btrfs', mount: BTRFS }] : []),
     { reason: 'without reflink support', mount: onLoopDevice('mkfs.xfs -m reflink=0') },
     { reason: 'mounted read-only', change: 'mount -o remount,ro "$0"' },
     { reason: 'permission to write the index', change: 'chown root "$0"' },
@@ -128,8 +196,7 @@ describeIf(canRun ? [] : ['root, Landlock and xfsprogs'], 'quarry compact', () =
     { reason: 'not have permission to read it', change: 'chmod 700 "$0"', user: asUser(OWNER + 1) },
   ])(
     'rejects an unusable directory without changing it: $reason',
-    async ({ reason, mount = XFS, change = 'true', user }, { skip }) => {
-      skip(!(await canMount(mount)), 'the kernel does not support this file system');
+    async ({ reason, mount = XFS, change = 'true', user }) => {
       const site = await siteWith(2, mount);
       await site.run(change);
       const describe = async () => [await site.freeBytes(), await readdir(site.path)];
@@ -145,7 +212,7 @@ describeIf(canRun ? [] : ['root, Landlock and xfsprogs'], 'quarry compact', () =
 
   describeWithGlance('the file store of a real Glance', () => {
     test('finishes compacting without damaging any image despite a full disk, SIGKILL, a power failure and a deletion', async () => {
-      const site = await createCompactSite(onLoopDevice('mkfs.xfs -m reflink=1', '500M'));
+      const site = await createStore(onLoopDevice('mkfs.xfs -m reflink=1', '500M'));
       const empty = await site.freeBytes();
       const glance = await startGlance({ dir: join(site.root, 'glance') });
       onTestFinished(() => glance.stop());

@@ -1,29 +1,25 @@
 // Tests the history entries of each kind of download with real daemons, both individually and concurrently.
 import { join } from 'node:path';
 import { receivedOf, totalOf } from '@quarry/content';
+import { listFetches, showStatus } from '@quarry/daemon';
 import {
-  createCluster,
   findMissingForFuse,
+  readMetric,
   startGatewayNode,
-  startGlanceSeeder,
-  until,
-  type Cluster,
+  startSmallSite,
   type GatewayNode,
-  type Member,
-  type Seeder,
+  type LazyHost,
 } from '@quarry/rig';
 import { createSeededRandom } from '@quarry/runtime';
-import { afterAll, beforeAll, expect, onTestFinished, test } from 'vitest';
+import { afterAll, beforeAll, expect, test } from 'vitest';
 import { fetchImage } from '../../packages/daemon/src/features/fetch/fetch-image.ts';
-import { showMetrics, showStatus } from '../../packages/daemon/src/control/control-api.ts';
-import { listFetches } from '../../packages/daemon/src/features/explain/index.ts';
 import { describeIf } from '../setup/describe-with.ts';
-import { rawImageOf, startLazyHost, type LazyHost } from './support/lazy-host.ts';
+import { hasMembers, runOn, type Daemon } from './support/daemon-steps.ts';
+import { openLazyBase, rawImageOf } from './support/lazy-bases.ts';
 import { bytesOf, expectSameBytesEverywhere } from './support/reported-bytes.ts';
-import { startSmallGlance, type GlanceImage } from './support/small-glance.ts';
+import { startSmallGlance, type GlanceImage, type Site } from './support/small-glance.ts';
 
 const MIB = 2 ** 20;
-const LONG_POLL = { timeout: 60_000, interval: 100 };
 const random = createSeededRandom(62);
 
 /** Returns a raw disk image with `dataMib` MiB of data and a hole. */
@@ -42,60 +38,43 @@ const cases = [...kinds.map((kind) => [kind]), ['gateway', 'gateway', 'file'], [
 }));
 const unsigned = diskOf(3);
 
-let cluster: Cluster;
-let glance: Awaited<ReturnType<typeof startSmallGlance>>;
-let seeder: Seeder;
+let site: Site;
 let nodes: GatewayNode[];
-const lazyHosts = new Map<GatewayNode, LazyHost>();
+let hosts: LazyHost[];
 
 async function startHosts(): Promise<void> {
-  cluster = await createCluster();
-  glance = await startSmallGlance([...cases.map(({ disk }) => disk), unsigned]);
-  seeder = await startGlanceSeeder(cluster, glance.url);
-  for (const { disk } of cases) await seeder.seed(disk.id, { getsRawImage: true });
-  const start = async (name: string): Promise<GatewayNode> => {
-    const host = await startLazyHost(cluster, name);
-    const node = await startGatewayNode(cluster, name, glance.url, [...seeder.joining, '--zone', name, ...host.flags]);
-    lazyHosts.set(node, host);
-    return node;
-  };
-  nodes = await Promise.all([start('a'), start('b')]);
-  for (const { client } of nodes) await until(async () => (await client.call(showStatus)).members === 3);
-}
-
-async function stopHosts(): Promise<void> {
-  for (const host of lazyHosts.values()) await host[Symbol.asyncDispose]();
-  await cluster?.stop();
-  glance?.stop();
+  site = await startSmallSite(await startSmallGlance([...cases.map(({ disk }) => disk), unsigned]), {
+    daemons: 'in-process',
+  });
+  for (const { disk } of cases) await site.seeder.seed(disk.id, { getsRawImage: true });
+  hosts = await Promise.all(['a', 'b'].map((name) => site.startLazyHost(name, ['--zone', name])));
+  nodes = hosts.map((host) => host.node());
+  for (const node of nodes) await hasMembers(node, 3);
 }
 
 async function download(node: GatewayNode, kind: Kind, { id, bytes }: GlanceImage): Promise<void> {
   const path = join(node.directory, `${kind}-${id}`);
   if (kind === 'file') await fetchImage(node.client, { image: id, destination: path });
-  else if (kind === 'lazy') await lazyHosts.get(node)?.open(node, id);
+  else if (kind === 'lazy') await openLazyBase(hosts[nodes.indexOf(node)] as LazyHost, id);
   else if (kind === 'prefetch') {
     const { zone } = await node.client.call(showStatus);
-    expect(await cluster.run('prefetch', id, '--zone', zone, '--data', seeder.directory)).toMatchObject({ code: 0 });
+    await runOn(site.seeder, 'prefetch', id, '--zone', zone);
   } else {
     const response = await fetch(`${node.url}/v2/images/${id}/file`, { headers: { 'x-auth-token': 'any' } });
     expect(bytes.equals(await response.bytes())).toBe(true);
   }
 }
 
-async function readMetric({ client }: Member, name: string): Promise<number> {
-  return Number(new RegExp(`^${name} (\\d+)$`, 'm').exec(await client.call(showMetrics))?.[1]);
-}
-
 async function awaitRecords(node: GatewayNode, { id }: GlanceImage, vias: readonly string[]) {
   const find = async () =>
     (await node.client.call(listFetches, {})).flatMap(({ image, via }) => (image === id ? via : []));
-  await expect.poll(find, LONG_POLL).toEqual(expect.arrayContaining([...vias]));
+  await expect.poll(find).toEqual(expect.arrayContaining([...vias]));
   return (await expectSameBytesEverywhere(node)).filter(({ image }) => image === id);
 }
 
 describeIf(findMissingForFuse(), 'download history', () => {
   beforeAll(startHosts);
-  afterAll(stopHosts);
+  afterAll(() => site?.stop());
 
   test.for(cases)('reports consistent byte counts and counts each received chunk once: $together', async (chosen) => {
     const { together, disk } = chosen;
@@ -119,20 +98,19 @@ describeIf(findMissingForFuse(), 'download history', () => {
     const ofFirst = bytesOf(await expectSameBytesEverywhere(first));
     const ofSecond = bytesOf(await expectSameBytesEverywhere(second));
     // When the tracker replaces a stream, some chunks can be sent by both the old and the new stream.
-    const sentBy = (member: Member) => readMetric(member, 'quarry_sent_uncompressed_bytes_total');
+    const sentBy = (member: Daemon) => readMetric(member, 'quarry_sent_uncompressed_bytes_total');
     expect(ofFirst).toMatchObject({ peer: 0, origin: 0 });
     expect(ofSecond.peer).toBeGreaterThan(0);
     expect(ofSecond.peer).toBeLessThanOrEqual(await sentBy(first));
-    expect(ofFirst.seeder + ofSecond.seeder).toBeLessThanOrEqual(await sentBy(seeder.member()));
+    expect(ofFirst.seeder + ofSecond.seeder).toBeLessThanOrEqual(await sentBy(site.seeder));
   });
 
   test('records the bytes sent by Glance on a host without a seeder', async () => {
-    const isolated = await startGatewayNode(cluster, 'isolated', glance.url);
-    onTestFinished(() => isolated.kill());
+    const isolated = await startGatewayNode(site.cluster, 'isolated', site.glance.url);
     await download(isolated, 'gateway', unsigned);
     const bytesBySource = { local: 0, peer: 0, seeder: 0, origin: unsigned.bytes.length };
     expect(await awaitRecords(isolated, unsigned, ['gateway'])).toMatchObject([{ isOk: true, bytesBySource }]);
     expect(await readMetric(isolated, 'quarry_origin_egress_bytes_total')).toBe(unsigned.bytes.length);
-    expect(glance.readsOf(unsigned)).toBe(1);
+    expect(site.glance.readsOf(unsigned)).toBe(1);
   });
 });

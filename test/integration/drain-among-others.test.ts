@@ -1,22 +1,23 @@
 // Tests the output of `quarry drain` while other hosts are also drained or are offline.
 import { rm } from 'node:fs/promises';
 import { join } from 'node:path';
-import { hasSigned, until } from '@quarry/rig';
+import { hasSigned, startSmallSite, until, type NamedNode } from '@quarry/rig';
 import { expect, onTestFinished, test } from 'vitest';
-import { showStatus } from '../../packages/daemon/src/control/control-api.ts';
-import { runOn, startSite, type NamedHost, type Site } from './support/named-hosts.ts';
+import { runOn, usesTracker } from './support/daemon-steps.ts';
+import { addHost, isConnected, powerOff, shelve, upload, WITH_READ_LIMIT } from './support/marked-snapshots.ts';
+import { startSmallGlance, type Site } from './support/small-glance.ts';
 
 async function startTwoHosts() {
-  const site = await startSite();
+  const site = await startSmallSite(await startSmallGlance([]), WITH_READ_LIMIT);
   onTestFinished(() => site.stop());
-  const [c1, c2] = await Promise.all([site.add('c1'), site.add('c2')]);
+  const [c1, c2] = await Promise.all([addHost(site, 'c1'), addHost(site, 'c2')]);
   await runOn(site.seeder, 'hosts', 'approve', 'c1', 'c2', '--yes');
   return { site, c1, c2 };
 }
 
-async function awaitReturn(site: Site, { id, client }: NamedHost): Promise<void> {
-  await until(async () => (await site.list()).some(({ peer, isConnected }) => peer === id && isConnected));
-  await until(async () => (await client.call(showStatus)).tracker?.isFallback === false);
+async function awaitReturn({ seeder }: Site, host: NamedNode): Promise<void> {
+  await until(() => isConnected(seeder, host));
+  await usesTracker(host, seeder.id);
 }
 
 test('drain reports an image whose only other replica is on another drained host', async () => {
@@ -28,7 +29,7 @@ test('drain reports an image whose only other replica is on another drained host
     await Promise.all([c1, c2].map((host) => awaitReturn(site, host)));
   };
   await restartSeeder();
-  const image = await site.upload(c1);
+  const image = await upload(site.glance, c1);
   await hasSigned(c1, [image]);
   await runOn(site.seeder, 'prefetch', image, '--hosts', 'c1,c2');
   await restartSeeder(() => rm(join(site.seeder.directory, 'cache'), { recursive: true }));
@@ -40,8 +41,8 @@ test('drain reports an image whose only other replica is on another drained host
 
 test('drain reports that a newly started seeder is waiting for offline hosts', async () => {
   const { site, c1, c2 } = await startTwoHosts();
-  await site.shelve(c1);
-  await site.powerOff(c2);
+  await shelve(site.glance, c1);
+  await powerOff(c2, site.seeder);
   await site.seeder.kill('SIGTERM');
   await site.seeder.start();
   await awaitReturn(site, c1);

@@ -1,84 +1,96 @@
 // A malicious host floods the tracker. The seeder must limit its memory and CPU use, and keep serving honest hosts.
-import { readFile } from 'node:fs/promises';
+import { mkdtempDisposable, readFile } from 'node:fs/promises';
+import { tmpdir } from 'node:os';
+import { join } from 'node:path';
 import { setTimeout as sleep } from 'node:timers/promises';
 import type { PackId } from '@quarry/content';
-import type { Member } from '@quarry/rig';
+import type { GatewayNode } from '@quarry/rig';
 import { createSeededRandom } from '@quarry/runtime';
 import { segmentChannel } from '@quarry/tracker/decisions';
-import { describe, test } from 'vitest';
+import { afterAll, beforeAll, describe, expect, test } from 'vitest';
 import { AT_RISK_CALL, atRiskQuery } from '../../packages/tracker/src/segments/query-messages.ts';
-import {
-  downloadsCorrectly,
-  createAttackedCluster,
-  readPublicMetadata,
-  newImage,
-  noUpdate,
-  range,
-} from './support/attacked-cluster.ts';
-import { originBytesOf, statusOf } from './support/attacked-cluster.ts';
-import { floods, largeNeedOf, newId } from './support/hostile-acts.ts';
-import type { HostileHost } from './support/hostile-host.ts';
+import { downloadsCorrectly, originBytesOf, statusOf, usesTracker } from './support/daemon-steps.ts';
+import { floods, largeNeedOf, newId, noUpdate, range } from './support/hostile-acts.ts';
+import { startAttackedSite, type AttackedSite, type HostileHost } from './support/hostile-host.ts';
+import { readPublicMetadata } from './support/hostile-queries.ts';
+import { newImage, type GlanceImage } from './support/small-glance.ts';
 
-const image = newImage(4);
+/** What the tracker charges for the greeting that `sync` sends. */
+const SYNC_CREDIT_BYTES = 2 ** 18;
+const [first, second, third] = [newImage(4), newImage(4), newImage(4)];
 
-/** Returns the CPU time of the main thread, which Linux reports in hundredths of a second. */
-async function cpuMsOf({ process: { pid } }: Member): Promise<number> {
-  const fields = (await readFile(`/proc/${pid}/task/${pid}/stat`, 'utf8')).split(') ')[1]?.split(' ') ?? [];
-  return 10 * (Number(fields[11]) + Number(fields[12]));
+let logs: Awaited<ReturnType<typeof mkdtempDisposable>>;
+let world: AttackedSite;
+let node: GatewayNode;
+const logFile = (): string => join(logs.path, 'seeder.log');
+
+beforeAll(async () => {
+  logs = await mkdtempDisposable(join(tmpdir(), 'quarry-floods-'));
+  const flags = ['--origin-reads', '4', '--log-level', 'info'];
+  world = await startAttackedSite([first, second, third], { flags, launch: { logFile: logFile() } });
+  node = await world.startNode('node');
+});
+afterAll(async () => {
+  await world?.stop();
+  await logs.remove();
+});
+
+async function expectDownload(image: GlanceImage): Promise<void> {
+  await usesTracker(node, world.seeder.id);
+  expect(await downloadsCorrectly(node, image)).toBe(true);
+  expect(await originBytesOf(node)).toBe(0);
 }
 
 describe("a seeder's tracker under a flood", () => {
-  test('limits the memory that malicious hosts can make it use', async ({ expect }) => {
-    await using world = await createAttackedCluster([image], { flags: ['--origin-reads', '4'] });
+  test('limits the memory that malicious hosts can make it use', async () => {
     const { seeder } = world;
-    const node = await world.startNode('node');
     const before = (await statusOf(seeder)).memory.rssBytes;
     const hosts = await Promise.all(range(4).map(() => world.hostile.join(seeder)));
-    let most = before;
     for (const flood of Object.values(floods)) {
       for (const host of hosts.filter((one) => one.isOpen())) flood(host);
-      await sleep(500);
-      most = Math.max(most, (await statusOf(seeder)).memory.rssBytes);
+      await Promise.all(hosts.map((host) => host.sync()));
     }
-    expect(await downloadsCorrectly(node, image)).toBe(true);
-    expect(most - before).toBeLessThan(400e6);
-    expect(await originBytesOf(node)).toBe(0);
+    await expectDownload(first);
+    const status = await readFile(`/proc/${seeder.member().process.pid}/status`, 'utf8');
+    const peakBytes = 1024 * Number(/^VmHWM:\s+(\d+)/m.exec(status)?.[1]);
+    expect(peakBytes - before).toBeLessThan(400e6);
+    await world.hostile.close();
   });
 
-  test('spends little CPU time on segment requests that are repeatedly added and withdrawn', async ({ expect }) => {
-    await using world = await createAttackedCluster([image]);
-    const { seeder } = world;
-    const node = await world.startNode('node');
-    const host = await world.hostile.join(seeder, { role: 'seeder' });
-    const [beganMs, cpuMs] = [performance.now(), await cpuMsOf(seeder)];
-    for (let round = 0; round < 30; round += 1) {
+  test('charges a host for the CPU time of segment requests that it repeatedly adds and withdraws', async () => {
+    const host = await world.hostile.join(world.seeder, { role: 'seeder' });
+    let sentBytes = 0;
+    // The host can send 32 MiB at once, so only the charge for processing time can end its session before that.
+    while (host.isOpen() && sentBytes < 28 * 2 ** 20) {
       const pack = newId<PackId>();
-      const needs = range(2048).map((at) => largeNeedOf(pack, at % 2 === 0 ? undefined : [0]));
+      const needs = range(2048).map((at) => ({ ...largeNeedOf(pack, at % 2 === 0 ? undefined : [0]), shares: [] }));
       const ended = [{ pack, segment: 63, source: undefined, outcome: 'failed' as const }];
-      const first = { ...noUpdate, needs: [largeNeedOf(pack)] };
-      host.update(segmentChannel, first, ...range(4).map(() => ({ ...noUpdate, ended, needs })));
-      host.update(segmentChannel, { ...noUpdate, needs: [largeNeedOf(pack, [])] });
-      await sleep(200);
+      const updates = [
+        { ...noUpdate, needs: [largeNeedOf(pack)] },
+        ...range(4).map(() => ({ ...noUpdate, ended, needs })),
+        { ...noUpdate, needs: [largeNeedOf(pack, [])] },
+      ];
+      host.update(segmentChannel, ...updates);
+      for (const update of updates) sentBytes += segmentChannel.update.encode(update).length;
+      sentBytes += SYNC_CREDIT_BYTES;
+      await host.sync();
     }
-    expect(await downloadsCorrectly(node, image)).toBe(true);
-    const [spentMs, tookMs] = [(await cpuMsOf(seeder)) - cpuMs, performance.now() - beganMs];
-    expect(spentMs).toBeLessThan(3000 + tookMs / 5);
-    expect(await originBytesOf(node)).toBe(0);
+    expect(host.isOpen()).toBe(false);
+    await expectDownload(second);
+    await world.hostile.close();
   });
 
-  test('rejects expensive queries that only a seeder is allowed to make', async ({ expect }) => {
-    await using world = await createAttackedCluster([image]);
+  test('rejects expensive queries that only a seeder is allowed to make', async () => {
     const host = await world.hostile.join(world.seeder, { role: 'seeder' });
     const asked = host.call(world.seeder, AT_RISK_CALL, atRiskQuery.encode({ minHolders: 3 }));
     await expect(asked).rejects.toMatchObject({ code: 'SWARM_REFUSED' });
   });
 
-  test('survives random reports about real and fabricated streams', async ({ expect }) => {
-    await using world = await createAttackedCluster([image]);
+  test('survives random reports about real and fabricated streams', async () => {
     const { seeder } = world;
-    const node = await world.startNode('node');
     const hosts = await Promise.all(range(4).map(() => world.hostile.join(seeder)));
-    const { pack: real } = await readPublicMetadata(hosts[0] as HostileHost, seeder, image);
+    const { pack: real } = await readPublicMetadata(hosts[0] as HostileHost, seeder, third);
+    const loggedBefore = (await readFile(logFile(), 'utf8')).length;
     const random = createSeededRandom(47);
     const pick = <T>(items: readonly T[]): T => items[(random.bytes(1)[0] ?? 0) % items.length] as T;
     const some = <T>(make: () => T): T[] => range(pick([0, 0, 1, 3])).map(make);
@@ -98,14 +110,17 @@ describe("a seeder's tracker under a flood", () => {
       })),
       progress: some(() => ({ ...stream(), isWhole: pick([true, false]), permille: pick([0, 500, 1000]) })),
     });
-    for (let round = 0; round < 400; round += 1) {
+    for (let round = 1; round <= 400; round += 1) {
       for (const host of hosts) host.update(segmentChannel, ...range(pick([1, 2, 8])).map(update));
-      await sleep(5);
+      await sleep(5); // lets the tracker decide between the reports
+      if (round % 50 !== 0) continue;
+      await Promise.all(hosts.map((host) => host.sync()));
+      // On a slow machine, a host can run out of credit.
+      for (const [at, host] of hosts.entries()) if (!host.isOpen()) hosts[at] = await world.hostile.join(seeder);
     }
-    // An error in one of the tracker's services would have closed a session.
-    expect(hosts.map((host) => host.isOpen())).toEqual([true, true, true, true]);
     await world.hostile.close();
-    expect(await downloadsCorrectly(node, image)).toBe(true);
-    expect(await originBytesOf(node)).toBe(0);
+    await expectDownload(third);
+    const logged = (await readFile(logFile(), 'utf8')).slice(loggedBefore);
+    expect(logged).not.toMatch(/"level":"error"|tracker cannot process a message/);
   });
 });

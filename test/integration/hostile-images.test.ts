@@ -9,7 +9,7 @@ import {
 } from '@quarry/content';
 import { makeImageProof, makePackProof } from '@quarry/content';
 import type { Manifest, PackId, PeerId } from '@quarry/content';
-import { until, type GatewayNode, type Member } from '@quarry/rig';
+import { until, type GatewayNode } from '@quarry/rig';
 import { imageChannel } from '@quarry/tracker';
 import { afterAll, beforeAll, expect, test } from 'vitest';
 import { recordsAnswer } from '../../packages/download/src/images/blob-messages.ts';
@@ -20,19 +20,12 @@ import { pinAnswer, pinRequest } from '../../packages/pins/src/pin-messages.ts';
 import { settingsChannel } from '../../packages/tracker/src/settings/settings-messages.ts';
 import { PLAIN } from '../../packages/transfer/src/blocks.ts';
 import { absentBlock, encodeRequest } from '../../packages/transfer/test/support/raw-peer.ts';
-import {
-  downloadsCorrectly,
-  createAttackedCluster,
-  originBytesOf,
-  range,
-  readWithToken,
-  requestSecret,
-  statusOf,
-} from './support/attacked-cluster.ts';
-import type { AttackedCluster } from './support/attacked-cluster.ts';
 import { askSeeder, offer, pretendBlocks, signAs } from './support/forged-offers.ts';
 import { forgedSettings, forgedTombstones, imageIdsOf, settingsOn } from './support/forgeries.ts';
-import type { HostileHost } from './support/hostile-host.ts';
+import { downloadsCorrectly, originBytesOf, statusOf, type Daemon } from './support/daemon-steps.ts';
+import { range } from './support/hostile-acts.ts';
+import { startAttackedSite, type AttackedSite, type HostileHost } from './support/hostile-host.ts';
+import { readWithToken, requestSecret } from './support/hostile-queries.ts';
 import { imageOfBytes, LISTING_TOKEN, newImage, type GlanceImage } from './support/small-glance.ts';
 
 const CHUNK_BYTES = 65_536;
@@ -51,16 +44,16 @@ const unread = {
 };
 const noImages = { tombstones: [], announcements: [], lookups: [] };
 
-let world: AttackedCluster;
+let world: AttackedSite;
 let node: GatewayNode;
 beforeAll(async () => {
   const seeded = [open, decoy, deleted, secret, own];
-  world = await createAttackedCluster([...seeded, ...Object.values(unread)], { seeded });
+  world = await startAttackedSite([...seeded, ...Object.values(unread)], { seeded });
   node = await world.startNode('node');
 });
-afterAll(() => world?.[Symbol.asyncDispose]());
+afterAll(() => world?.stop());
 
-const proofOf = async ({ key }: GlanceImage, requester: PeerId, { id }: Member) =>
+const proofOf = async ({ key }: GlanceImage, requester: PeerId, { id }: Daemon) =>
   makeImageProof(await deriveImageSecret(world.clusterKey, key), requester, id);
 const read = (host: HostileHost, image: GlanceImage) => readWithToken(host, world.seeder, image);
 
@@ -187,7 +180,7 @@ test("a host cannot read a private image even if it knows all of its IDs and ano
   const [{ record, manifest }, owned] = [await read(reader, secret), await read(thief, own)];
   const pack = manifest.packs[0] as PackId;
   const [packSecret, ownSecret] = [manifest.secrets.get(pack), ...owned.manifest.secrets.values()];
-  const attack = async (holder: Member): Promise<void> => {
+  const attack = async (holder: Daemon): Promise<void> => {
     const server = holder.id as PeerId;
     const packProof = (requester: PeerId, key = packSecret) => makePackProof(key as Uint8Array, { requester, server });
     const firstRecord = async (host: HostileHost, proof: Uint8Array): Promise<Buffer> => {

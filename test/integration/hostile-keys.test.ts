@@ -2,20 +2,14 @@
 import { randomBytes } from 'node:crypto';
 import { decodePackDescriptor, digestOf, makePackProof } from '@quarry/content';
 import type { PackDescriptor, PeerId } from '@quarry/content';
-import { until, type Member } from '@quarry/rig';
+import { until } from '@quarry/rig';
 import { afterAll, beforeAll, expect, test } from 'vitest';
 import { showMetrics } from '../../packages/daemon/src/control/control-api.ts';
 import { chunksOfMask } from '../../packages/transfer/src/segment-messages.ts';
-import {
-  downloadsCorrectly,
-  createAttackedCluster,
-  originBytesOf,
-  readWithToken,
-  statusOf,
-} from './support/attacked-cluster.ts';
-import type { AttackedCluster } from './support/attacked-cluster.ts';
 import { offer, pretendBlocks } from './support/forged-offers.ts';
-import type { HostileHost } from './support/hostile-host.ts';
+import { downloadsCorrectly, originBytesOf, statusOf, type Daemon } from './support/daemon-steps.ts';
+import { startAttackedSite, type AttackedSite, type HostileHost } from './support/hostile-host.ts';
+import { readWithToken } from './support/hostile-queries.ts';
 import { imageOfBytes, newImage, type GlanceImage } from './support/small-glance.ts';
 
 const CHUNK = 65536;
@@ -34,11 +28,11 @@ const [secret, shared] = [newDisk(common), newDisk(common)];
 /** The malicious host uploaded this image, so it is allowed to offer a manifest for it. */
 const uploaded = imageOfBytes(randomBytes(3 * CHUNK), 'private');
 
-let world: AttackedCluster;
+let world: AttackedSite;
 beforeAll(async () => {
-  world = await createAttackedCluster([secret, shared, uploaded], { seeded: [secret, shared] });
+  world = await startAttackedSite([secret, shared, uploaded], { seeded: [secret, shared] });
 });
-afterAll(() => world?.[Symbol.asyncDispose]());
+afterAll(() => world?.stop());
 
 /**
  * Returns the descriptors of all packs that an image's secret unlocks. A descriptor grants access to all chunks in its
@@ -84,7 +78,7 @@ test('a seeder does not reveal which guessed block in an offer is correct, becau
 
 test('all hosts delete a deactivated image, including a host that was stopped', async () => {
   const locked = newImage(2, 'private');
-  await using watched = await createAttackedCluster([locked], { seeded: [], flags: ['--watch', '1s'] });
+  await using watched = await startAttackedSite([locked], { seeded: [], flags: ['--watch', '1s'] });
   const [running, stopped] = await Promise.all([watched.startNode('running'), watched.startNode('stopped')]);
   // The first host streams the image from Glance, and caches it only in its second download.
   for (const node of [running, stopped]) expect(await downloadsCorrectly(node, locked)).toBe(true);
@@ -94,7 +88,7 @@ test('all hosts delete a deactivated image, including a host that was stopped', 
   }
   await stopped.kill('SIGTERM');
   watched.glance.change(locked, { status: 'deactivated' });
-  const isEmpty = async (host: Member): Promise<boolean> => (await statusOf(host)).cache.presentBytes === 0;
+  const isEmpty = async (host: Daemon): Promise<boolean> => (await statusOf(host)).cache.presentBytes === 0;
   for (const host of [watched.seeder, running]) await until(() => isEmpty(host));
   const returned = await watched.startNode('stopped');
   await until(() => isEmpty(returned));

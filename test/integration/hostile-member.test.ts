@@ -2,23 +2,18 @@
 import { chunkLength, segmentCount } from '@quarry/content';
 import type { PeerId } from '@quarry/content';
 import { certify, createIdentity } from '@quarry/network';
-import { until, type Member } from '@quarry/rig';
+import { startGatewayNode, until } from '@quarry/rig';
 import { systemRandom } from '@quarry/runtime';
 import { quotaChannel, segmentChannel } from '@quarry/tracker/decisions';
 import { describe, test } from 'vitest';
 import { ban, changeLimits, listBans } from '../../packages/daemon/src/control/control-api.ts';
 import { PLAIN } from '../../packages/transfer/src/blocks.ts';
 import { encodeRequest } from '../../packages/transfer/test/support/raw-peer.ts';
-import {
-  downloadsCorrectly,
-  createAttackedCluster,
-  readPublicMetadata,
-  newImage,
-  noUpdate,
-  range,
-} from './support/attacked-cluster.ts';
-import { originBytesOf, statusOf } from './support/attacked-cluster.ts';
-import type { HostileHost } from './support/hostile-host.ts';
+import { downloadsCorrectly, originBytesOf, statusOf, type Daemon } from './support/daemon-steps.ts';
+import { noUpdate, range } from './support/hostile-acts.ts';
+import { startAttackedSite, type HostileHost } from './support/hostile-host.ts';
+import { readPublicMetadata } from './support/hostile-queries.ts';
+import { newImage } from './support/small-glance.ts';
 
 const [image, unseeded] = [newImage(4), newImage(4)];
 
@@ -26,7 +21,7 @@ describe('a malicious cluster member', () => {
   test('is blocked on both ports by one ban, even with new keys or on a host that was offline during the ban', async ({
     expect,
   }) => {
-    await using world = await createAttackedCluster([image]);
+    await using world = await startAttackedSite([image]);
     const { seeder, hostile } = world;
     const node = await world.startNode('node');
     await downloadsCorrectly(node, image);
@@ -35,7 +30,7 @@ describe('a malicious cluster member', () => {
     await offline.kill('SIGTERM'); // a clean shutdown saves the host list
     const named = await hostile.join(seeder);
     const { pack, descriptor } = await readPublicMetadata(named, seeder, image);
-    const connect = (host: HostileHost, { id }: Member) =>
+    const connect = (host: HostileHost, { id }: Daemon) =>
       host.connectData({ peer: id as PeerId, dataAddresses: [], ...named.members.get(id) });
     const getsChunk = async (connection: Awaited<ReturnType<typeof connect>>): Promise<boolean> => {
       connection.socket.write(encodeRequest({ pack, mask: Uint8Array.of(1) }));
@@ -72,7 +67,7 @@ describe('a malicious cluster member', () => {
     expect((await statusOf(seeder)).swarm.members.map(({ peer }) => peer)).toEqual([node.id]);
 
     await seeder.kill();
-    const returned = await world.launchNode('offline');
+    const returned = await startGatewayNode(world.cluster, 'offline', world.glance.url, seeder.joining);
     await expect.poll(() => returned.client.call(listBans), { timeout: 60_000 }).toMatchObject([{ peer: named.peer }]);
     await expect(readPublicMetadata(named, returned, image)).rejects.toThrow();
   });
@@ -82,7 +77,7 @@ describe('a malicious cluster member', () => {
   }) => {
     const RATE = 2e6;
     const flags = ['--origin-rate', '2MB/s', '--origin-reads', '2'];
-    await using world = await createAttackedCluster([image, unseeded], { seeded: [image], flags });
+    await using world = await startAttackedSite([image, unseeded], { seeded: [image], flags });
     const node = await world.startNode('node');
     const [granted, beganMs] = [{ bytes: 0, slots: 0 }, performance.now()];
     const host = await world.hostile.join(world.seeder, { role: 'seeder' });
@@ -99,7 +94,7 @@ describe('a malicious cluster member', () => {
   });
 
   test('cannot make the seeder shut down early by claiming to hold an image', async ({ expect }) => {
-    await using world = await createAttackedCluster([image], { flags: ['--upload-rate', '20kB/s', '--drain', '5m'] });
+    await using world = await startAttackedSite([image], { flags: ['--upload-rate', '20kB/s', '--drain', '5m'] });
     const { seeder } = world;
     const node = await world.startNode('node');
     const hosts = [await world.hostile.join(seeder, { role: 'seeder' })];
@@ -121,11 +116,11 @@ describe('a malicious cluster member', () => {
     }
     const booting = downloadsCorrectly(node, image);
     await until(() => hosts.some(({ dataRequests }) => dataRequests.length > 0));
-    seeder.process.signal('SIGTERM');
+    seeder.member().process.signal('SIGTERM');
     await expect.poll(async () => (await statusOf(seeder)).leaving).toMatchObject({ needers: [node.id] });
     await seeder.client.call(changeLimits, { uploadBytesPerSecond: null });
     expect(await booting).toBe(true);
     expect(await originBytesOf(node)).toBe(0);
-    await seeder.process.ended;
+    await seeder.member().process.ended;
   });
 });

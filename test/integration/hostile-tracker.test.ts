@@ -3,26 +3,25 @@ import { randomBytes } from 'node:crypto';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { imageLocator, signTombstone } from '@quarry/content';
 import type { PackId } from '@quarry/content';
-import { until } from '@quarry/rig';
+import { startGatewayNode, until } from '@quarry/rig';
 import { systemClock } from '@quarry/runtime';
 import { imageChannel } from '@quarry/tracker';
 import { quotaChannel, segmentChannel } from '@quarry/tracker/decisions';
 import { describe, test } from 'vitest';
 import { settingsChannel } from '../../packages/tracker/src/settings/settings-messages.ts';
 import { memberChannel } from '../../packages/tracker/src/stream-messages.ts';
-import {
-  downloadsCorrectly,
-  createAttackedCluster,
-  readPublicMetadata,
-  newImage,
-  range,
-  statusOf,
-} from './support/attacked-cluster.ts';
-import { originBytesOf, usesTracker } from './support/attacked-cluster.ts';
-import type { GlanceImage } from './support/attacked-cluster.ts';
 import { forgedSettings, forgedTombstones, imageIdsOf, settingsOn } from './support/forgeries.ts';
-import { memberOf } from './support/hostile-host.ts';
-import type { Session } from './support/hostile-host.ts';
+import { downloadsCorrectly, originBytesOf, statusOf, usesTracker } from './support/daemon-steps.ts';
+import { range } from './support/hostile-acts.ts';
+import {
+  memberOf,
+  startAttackedSite,
+  type AttackedSite,
+  type HostileHost,
+  type Session,
+} from './support/hostile-host.ts';
+import { readPublicMetadata } from './support/hostile-queries.ts';
+import { newImage, type GlanceImage } from './support/small-glance.ts';
 
 const [cached, deleted, wanted] = [newImage(2), newImage(2), newImage(4)];
 const noNotice = { cancelled: [], assigned: [], unavailable: [], isSpreading: false };
@@ -33,8 +32,8 @@ const fakePeerId = (at: number): string => `Fake${String(at).replaceAll('0', 'z'
  * malicious tracker.
  */
 async function takeOver(images: readonly GlanceImage[], ...flags: string[]) {
-  const world = await createAttackedCluster([cached, deleted, wanted], { flags });
-  const victim = await world.startNode('victim', '--gateway-stall', '10s');
+  const world = await startAttackedSite([cached, deleted, wanted], { flags });
+  const victim = await world.startNode('victim', ['--gateway-stall', '10s']);
   for (const image of images) await downloadsCorrectly(victim, image);
   const host = await world.hostile.join(world.seeder, { isGoodId: (peer) => peer < victim.id });
   const { pack } = await readPublicMetadata(host, world.seeder, wanted);
@@ -43,7 +42,14 @@ async function takeOver(images: readonly GlanceImage[], ...flags: string[]) {
   await until(async () => (await statusOf(victim)).members === 3);
   await world.seeder.kill();
   await usesTracker(victim, host.peer);
+  await until(() => sessions.length > 0);
   return { ...world, victim, host, pack, sessions, session: sessions.at(-1) as Session };
+}
+
+/** Starts a node that also knows the malicious host, while the seeder is down. */
+function startVictim({ cluster, glance, seeder }: AttackedSite, { member }: HostileHost) {
+  const flags = [...seeder.joining, '--bootstrap', member.addresses[0] as string];
+  return startGatewayNode(cluster, 'victim', glance.url, flags);
 }
 
 describe('a malicious tracker', () => {
@@ -69,7 +75,8 @@ describe('a malicious tracker', () => {
     world.session.every(500, () => world.session.notify(segmentChannel, { ...noNotice, isSpreading: true }));
     expect(await downloadsCorrectly(world.victim, wanted)).toBe(true);
     expect(await originBytesOf(world.victim)).toBe(wanted.bytes.length);
-    await usesTracker(world.victim, (await world.restartSeeder()).id);
+    await world.seeder.start();
+    await usesTracker(world.victim, world.seeder.id);
   });
 
   test('cannot stall a node or exhaust its memory by flooding it with members, streams and tombstones', async ({
@@ -98,37 +105,38 @@ describe('a malicious tracker', () => {
     }
     // The node must not verify all of the forged signatures, which would take a minute.
     expect(await booting).toBe(true);
-    expect(world.session.isOpen()).toBe(false);
+    await expect.poll(world.session.isOpen).toBe(false);
     const { memory, members } = await statusOf(victim);
     expect(members).toBeLessThanOrEqual(4097);
     expect(memory.rssBytes - before).toBeLessThan(300e6);
   });
 
   test('cannot keep a new node away from the seeder by listing the seeder as a node', async ({ expect }) => {
-    await using world = await createAttackedCluster([cached]);
+    await using world = await startAttackedSite([cached]);
     await world.seeder.kill();
     const host = await world.hostile.start({ isGoodId: (peer) => peer < world.seeder.id });
     host.beTracker(() => {}, [memberOf(world.seeder.id)]);
-    const victim = await world.launchNode('victim', '--bootstrap', host.member.addresses[0] as string);
+    const victim = await startVictim(world, host);
     await until(async () => (await statusOf(victim)).tracker !== null);
     if (victim.id > host.peer) await usesTracker(victim, host.peer);
-    await world.restartSeeder();
+    await world.seeder.start();
     await expect.poll(async () => (await statusOf(victim)).tracker?.peer).toBe(world.seeder.id);
   });
 
   test('cannot lower the Glance read limit with fake members once the node has reached a seeder', async ({
     expect,
   }) => {
-    await using world = await createAttackedCluster([wanted], { flags: ['--origin-rate', '8MB/s'] });
+    await using world = await startAttackedSite([wanted], { flags: ['--origin-rate', '8MB/s'] });
     await world.seeder.kill();
     const host = await world.hostile.start({ role: 'seeder' });
     host.beTracker(
       () => {},
       range(4000).map((at) => memberOf(fakePeerId(at), { role: 'seeder' })),
     );
-    const victim = await world.launchNode('victim', '--bootstrap', host.member.addresses[0] as string);
+    const victim = await startVictim(world, host);
     await until(async () => (await statusOf(victim)).tracker !== null);
-    const seeder = await world.restartSeeder();
+    const { seeder } = world;
+    await seeder.start();
     await host.dial(seeder);
     await usesTracker(victim, seeder.id);
     expect((await statusOf(seeder)).tracker?.peer).toBe(seeder.id);

@@ -1,19 +1,20 @@
 // Runs one random sequence of operations with real daemons and disks. packages/pins/test/groups.test.ts runs many
 // sequences on a virtual clock.
-import { until } from '@quarry/rig';
+import { startSmallSite, until, type NamedNode } from '@quarry/rig';
 import { createSeededRandom } from '@quarry/runtime';
-import { expect, onTestFinished, test } from 'vitest';
+import { expect, test } from 'vitest';
 import { undrain } from '../../packages/daemon/src/control/control-api.ts';
 import { approveHosts, removeHost } from '../../packages/daemon/src/features/hosts/api.ts';
-import { findOnDisks, hasPinned, runOn, startSite } from './support/named-hosts.ts';
-import type { NamedHost } from './support/named-hosts.ts';
+import { runOn } from './support/daemon-steps.ts';
+import { addHost, findOnDisks, hasPinned, shelve, WITH_READ_LIMIT } from './support/marked-snapshots.ts';
+import { startSmallGlance } from './support/small-glance.ts';
 
 const SEED = 78;
 const STEPS = { join: 1, approve: 7, shelve: 5, drain: 1, remove: 1 };
 
 interface Snapshot {
   readonly id: string;
-  readonly shelvedOn: NamedHost;
+  readonly shelvedOn: NamedNode;
   /**
    * Undefined if the host was awaiting approval when it shelved. The snapshot then belongs to whichever group that host
    * joins.
@@ -24,27 +25,26 @@ interface Snapshot {
 }
 
 test('private data reaches only approved hosts in the correct group, and is deleted from a removed host', async () => {
-  const site = await startSite();
-  onTestFinished(() => site.stop());
-  const { client } = site.seeder.member();
+  await using site = await startSmallSite(await startSmallGlance([]), WITH_READ_LIMIT);
+  const { client } = site.seeder;
   const random = createSeededRandom(SEED);
   const pick = <Item>(items: readonly Item[]): Item => items[Math.floor(random.next() * items.length)] as Item;
-  const hosts = await Promise.all([0, 1, 2].map((number) => site.add(`host-${number}`)));
-  const removed = new Set<NamedHost>();
-  const groups = new Map<NamedHost, string>();
+  const hosts = await Promise.all([0, 1, 2].map((number) => addHost(site, `host-${number}`)));
+  const removed = new Set<NamedNode>();
+  const groups = new Map<NamedNode, string>();
   const hostsOf = (group: string | undefined) => hosts.filter((host) => group && groups.get(host) === group);
   const snapshots: Snapshot[] = [];
   let secondReplicas = 0;
 
-  const actions: Record<keyof typeof STEPS, (host: NamedHost) => Promise<unknown>> = {
-    join: async () => hosts.push(await site.add(`host-${hosts.length}`, { flags: ['--zone', 'far'] })),
+  const actions: Record<keyof typeof STEPS, (host: NamedNode) => Promise<unknown>> = {
+    join: async () => hosts.push(await addHost(site, `host-${hosts.length}`, ['--zone', 'far'])),
     async approve(host) {
       const group = pick(['bank', 'clinic']);
       groups.set(host, group);
       await client.call(approveHosts, { hosts: [host.name], group });
     },
     async shelve(host) {
-      const id = await site.shelve(host);
+      const id = await shelve(site.glance, host);
       snapshots.push({ id, shelvedOn: host, group: groups.get(host), allowed: new Set([host.name]) });
       const others = hostsOf(groups.get(host)).filter((other) => other !== host && !removed.has(other));
       if (others.length === 0) return;

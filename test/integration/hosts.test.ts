@@ -2,57 +2,76 @@
 // by the previous test.
 import { readFile, rm } from 'node:fs/promises';
 import { join } from 'node:path';
-import { runQuarry, until, type Seeder } from '@quarry/rig';
+import { listHosts, showJoinToken, showMetrics } from '@quarry/daemon';
+import { runQuarry, startSmallSite, until, type NamedNode, type Seeder } from '@quarry/rig';
 import { decodeSetting } from '@quarry/tracker';
 import { afterAll, beforeAll, expect, test } from 'vitest';
-import { showMetrics, showStatus } from '../../packages/daemon/src/control/control-api.ts';
 import { version } from '../../packages/daemon/src/version.ts';
-import { findOnDisks, hasPinned, runOn, startSite } from './support/named-hosts.ts';
-import type { NamedHost, Site } from './support/named-hosts.ts';
+import { attemptOn, hasMembers, runOn, statusOf } from './support/daemon-steps.ts';
+import {
+  addHost,
+  findOnDisks,
+  hasPinned,
+  isConnected,
+  powerOff,
+  shelve,
+  WITH_READ_LIMIT,
+} from './support/marked-snapshots.ts';
+import { startSmallGlance, type Site } from './support/small-glance.ts';
 
 let site: Site;
 let second: Seeder;
-let bank1: NamedHost;
-let bank2: NamedHost;
-let shared: NamedHost;
-let unvetted: NamedHost;
+let bank1: NamedNode;
+let bank2: NamedNode;
+let shared: NamedNode;
+let unvetted: NamedNode;
 /** The snapshot that `bank1` shelved. */
 let disk: string;
 
 const run = (...args: string[]) => runOn(site.seeder, ...args);
-const attempt = (...args: string[]) => runQuarry([...args, '--data', site.seeder.directory]);
+const attempt = (...args: string[]) => attemptOn(site.seeder, ...args);
 const refusal = (why: string) => ({ code: 2, err: expect.stringContaining(why) });
 const statusText = async (): Promise<string> => (await attempt('status')).out.replaceAll(/\s+/g, ' ');
-const entryOf = async ({ id }: NamedHost) => (await site.list()).find(({ peer }) => peer === id);
+const entryOf = async ({ id }: NamedNode) => (await site.seeder.client.call(listHosts)).find(({ peer }) => peer === id);
 const holdersOf = (snapshot: string) => findOnDisks(snapshot, [bank1, bank2, shared, unvetted]);
 /** Returns the fraction of the Glance read limit that is available to the connected hosts. */
 const usableShare = async (): Promise<number> =>
-  Number(/^quarry_origin_budget_granting_ratio (.+)$/m.exec(await site.seeder.member().client.call(showMetrics))?.[1]);
+  Number(/^quarry_origin_budget_granting_ratio (.+)$/m.exec(await site.seeder.client.call(showMetrics))?.[1]);
 const nodesOf = async (seeder: Seeder) =>
-  (await site.list(seeder))
+  (await seeder.client.call(listHosts))
     .filter(({ role }) => role === 'node')
     .map(({ peer, name, zone, state, group }) => ({ peer, name, zone, state, group }));
+
+async function start(name: string, flags: readonly string[] = []): Promise<NamedNode> {
+  const host = await site.startNode(name, flags);
+  await until(() => isConnected(site.seeder, host));
+  return host;
+}
 
 /**
  * Checks whether the first host has saved the second host's software version. Callers must poll, because the seeder
  * signs the version shortly after a host first connects.
  */
-async function hasSavedVersion({ directory }: NamedHost, { id }: NamedHost): Promise<boolean> {
+async function hasSavedVersion({ directory }: NamedNode, { id }: NamedNode): Promise<boolean> {
   const saved = JSON.parse(await readFile(join(directory, 'hosts.json'), 'utf8')) as string[];
   const changes = saved.map((text) => decodeSetting(Buffer.from(text, 'base64')).change);
   return changes.some((change) => change.kind === 'host' && change.peer === id && change.version === version);
 }
 
 beforeAll(async () => {
-  site = await startSite();
-  [bank1, bank2, shared] = await Promise.all([site.add('bank-1'), site.add('bank-2'), site.add('shared')]);
+  site = await startSmallSite(await startSmallGlance([]), WITH_READ_LIMIT);
+  [bank1, bank2, shared] = await Promise.all([
+    addHost(site, 'bank-1'),
+    addHost(site, 'bank-2'),
+    addHost(site, 'shared'),
+  ]);
 });
 afterAll(() => site?.stop());
 
 test('hosts, status and audit show a host that has joined but has never connected', async () => {
   // The seeder prefers a different zone for the second replica.
   const machine = { flags: ['--zone', 'far'] };
-  const { out, err } = await site.joinAs('unvetted', machine);
+  const { out, err } = await site.join('unvetted', machine);
   expect(out + err).toContain('quarry hosts approve unvetted');
   const table = await run('hosts');
   expect(table).toMatch(/host +state +zone +group +version +last contact +stored for others/i);
@@ -60,21 +79,21 @@ test('hosts, status and audit show a host that has joined but has never connecte
   expect(await statusText()).toMatch(/4 hosts are awaiting approval.*: bank-1, bank-2, shared, unvetted/);
   expect(await run('audit')).toMatch(/unvetted .* joined from 127.0.0.1/);
   await expect.poll(usableShare).toBe(1);
-  unvetted = await site.start('unvetted', machine);
+  unvetted = await start('unvetted', machine.flags);
 });
 
 test('hosts approve lists the affected hosts, requires confirmation, and runs only on a seeder', async () => {
-  const { code, err } = await attempt('hosts', 'approve', '--all');
+  const { code, err } = await runQuarry(['hosts', 'approve', '--all', '--data', site.seeder.directory]);
   expect(code).not.toBe(0);
   expect(err).toMatch(/This will approve 4 hosts.*unvetted +far +default.*Continue\?.*add --yes/s);
-  const onNode = await runQuarry(['hosts', 'approve', '--all', '--yes', '--data', unvetted.directory]);
+  const onNode = await attemptOn(unvetted, 'hosts', 'approve', '--all', '--yes');
   expect(onNode).toMatchObject(refusal('on a seeder'));
   expect(new Set((await nodesOf(site.seeder)).map(({ state }) => state))).toEqual(new Set(['waiting']));
 });
 
 test('a host retains its own snapshot, and only an approved host in its group receives a replica', async () => {
   await run('hosts', 'approve', 'shared', '--yes');
-  disk = await site.shelve(bank1);
+  disk = await shelve(site.glance, bank1);
   await run('hosts', 'approve', 'bank-1', 'bank-2', '--group', 'bank', '--yes');
   await until(() => hasPinned(bank2, disk));
   expect(await holdersOf(disk)).toEqual(['bank-1', 'bank-2']);
@@ -96,19 +115,19 @@ test('prefetch sends a snapshot outside its group only to an approved host that 
 });
 
 test("a join token cannot be used to take a connected host's name or to displace a host that is rebooting", async () => {
-  const twin = { disk: 'twin' };
-  expect(await site.joinAs('Bank-2.example', twin)).toMatchObject(refusal('a connected host already has the name'));
-  await site.powerOff(bank2);
-  expect(await site.joinAs('bank-2', twin)).toMatchObject({ code: 0 });
-  bank2 = await site.start('bank-2');
+  const twin = { name: 'twin' };
+  expect(await site.join('Bank-2.example', twin)).toMatchObject(refusal('a connected host already has the name'));
+  await powerOff(bank2, site.seeder);
+  expect(await site.join('bank-2', twin)).toMatchObject({ code: 0 });
+  bank2 = await start('bank-2');
   expect(await entryOf(bank2)).toMatchObject({ state: 'approved', group: 'bank' });
   expect(await run('hosts', 'approve', '--all', '--dry-run')).toMatch(/bank-2 .* is still awaiting approval/);
 });
 
 test('a reinstalled host can use its name immediately, and approving it revokes the old certificate', async () => {
   const old = bank2;
-  await site.powerOff(old);
-  bank2 = await site.start('bank-2', { disk: 'twin' });
+  await powerOff(old, site.seeder);
+  bank2 = { ...(await start('twin')), name: 'bank-2' };
   await run('limits', '--node', 'bank-2');
   expect(await attempt('ban', 'bank-2', '--reason', 'reinstalled', '--cluster')).toMatchObject(refusal('peer ID'));
   expect(await entryOf(old)).toMatchObject({ state: 'approved', lastContactMs: expect.any(Number) });
@@ -122,7 +141,7 @@ test('a reinstalled host can use its name immediately, and approving it revokes 
 });
 
 test('a connected host deletes its private images when it is removed', async () => {
-  const own = await site.shelve(shared);
+  const own = await shelve(site.glance, shared);
   expect(await holdersOf(own)).toEqual(['shared']);
 
   expect(await run('hosts', 'remove', 'shared')).toContain('shared: deleted 2 private images');
@@ -134,27 +153,27 @@ test('a connected host deletes its private images when it is removed', async () 
 });
 
 test('a removed host can rejoin only with a new identity, which requires approval', async () => {
-  await shared.kill();
-  expect(await site.joinAs('shared')).toMatchObject(refusal('an operator removed this host'));
-  expect(await site.joinAs('shared', { flags: ['--force'] })).toMatchObject({ code: 0 });
-  shared = await site.start('shared');
+  await shared.kill('SIGTERM');
+  expect(await site.join('shared')).toMatchObject(refusal('an operator removed this host'));
+  expect(await site.join('shared', { flags: ['--force'] })).toMatchObject({ code: 0 });
+  shared = await start('shared');
   expect(await entryOf(shared)).toMatchObject({ state: 'waiting' });
-  expect((await shared.client.call(showStatus)).control).toMatchObject({ isDraining: false });
+  expect((await statusOf(shared)).control).toMatchObject({ isDraining: false });
   await until(() => hasSavedVersion(bank1, shared));
 });
 
 test('join reports each reason for rejection on a host that has already joined', async () => {
-  const machine = { disk: 'unvetted', flags: ['--zone', 'far'] };
-  const ended = await site.newToken();
+  const machine = { name: 'unvetted', flags: ['--zone', 'far'] };
+  const { token } = await site.seeder.client.call(showJoinToken, {});
   await run('join', '--revoke');
-  await site.powerOff(unvetted);
-  const repeated = await site.joinAs('unvetted', machine, ended);
+  await powerOff(unvetted, site.seeder);
+  const repeated = await site.join('unvetted', { ...machine, token });
   expect([repeated.code, repeated.out + repeated.err]).toEqual([0, expect.stringContaining('was revoked')]);
-  expect(await site.joinAs('renamed', machine, ended)).toMatchObject(refusal('keeps the name "unvetted"'));
-  expect(await site.joinAs('bank-1', machine)).toMatchObject(refusal('a connected host already has the name'));
-  expect(await site.joinAs('renamed', machine)).toMatchObject({ code: 0 });
+  expect(await site.join('renamed', { ...machine, token })).toMatchObject(refusal('keeps the name "unvetted"'));
+  expect(await site.join('bank-1', machine)).toMatchObject(refusal('a connected host already has the name'));
+  expect(await site.join('renamed', machine)).toMatchObject({ code: 0 });
   await run('ban', 'renamed', '--reason', 'unknown', '--cluster');
-  expect(await site.joinAs('renamed', machine)).toMatchObject(refusal('is banned'));
+  expect(await site.join('renamed', machine)).toMatchObject(refusal('is banned'));
 });
 
 test('banning a host releases its share of the read limit, and removing it clears the warning', async () => {
@@ -165,7 +184,7 @@ test('banning a host releases its share of the read limit, and removing it clear
 });
 
 test('two seeders converge on the same host list after each changes it while the other is down', async () => {
-  second = await site.startSeeder('second', ...site.seeder.joining);
+  second = await site.addSeeder('second');
   await expect.poll(() => nodesOf(second)).toEqual(await nodesOf(site.seeder));
   await site.seeder.kill('SIGTERM');
   await runOn(second, 'hosts', 'approve', '--all', '--group', 'lab', '--yes');
@@ -178,8 +197,7 @@ test('two seeders converge on the same host list after each changes it while the
       .poll(async () => (await nodesOf(seeder)).flatMap(({ state, group }) => (state === 'removed' ? [] : group)))
       .toEqual(['bank', 'clinic', 'lab']);
   await expect.poll(() => nodesOf(second)).toEqual(await nodesOf(site.seeder));
-  for (const seeder of [site.seeder, second])
-    await until(async () => (await seeder.member().client.call(showStatus)).members === 5);
+  for (const seeder of [site.seeder, second]) await hasMembers(seeder, 5);
   expect(await statusText()).not.toContain('banned');
 });
 
@@ -188,9 +206,8 @@ test('audit and the removal of an offline host report the keys that another seed
   await expect
     .poll(keys)
     .toMatch(/bank-1 .*bank-2 .*to hold a replica of the shelved snapshot.*shared .*for a prefetch/s);
-  await bank2.kill();
-  await until(async () => (await site.list(second)).some(({ peer, isConnected }) => peer === bank2.id && !isConnected));
-  expect(await runQuarry(['hosts', 'remove', 'bank-2', '--data', second.directory])).toMatchObject({
+  await powerOff(bank2, second);
+  expect(await attemptOn(second, 'hosts', 'remove', 'bank-2')).toMatchObject({
     code: 4,
     out: expect.stringMatching(new RegExp(`Removed bank-2.*${disk}.*bank-2: offline, .*may remain`, 's')),
   });
@@ -207,10 +224,10 @@ async function savedOn({ directory }: { readonly directory: string }): Promise<S
 }
 
 test("a seeder restored from only the cluster key recovers the host list and an offline host's read limit share", async () => {
-  await site.powerOff(shared);
+  await powerOff(shared, site.seeder);
   const before = await nodesOf(site.seeder);
   await until(async () => (await savedOn(site.seeder)).isSubsetOf(await savedOn(bank1)));
-  await site.seeder.kill();
+  await site.seeder.kill('SIGTERM');
   await rm(site.seeder.directory, { recursive: true });
   await site.seeder.start();
   await expect.poll(() => nodesOf(site.seeder)).toEqual(before);
@@ -218,7 +235,7 @@ test("a seeder restored from only the cluster key recovers the host list and an 
   const status = await statusText();
   expect(status).toMatch(/1 host is offline[^:]*: shared/);
   expect(status).not.toMatch(/banned|approval/);
-  expect(await site.joinAs('bank-2')).toMatchObject(refusal('an operator removed this host'));
+  expect(await site.join('bank-2')).toMatchObject(refusal('an operator removed this host'));
 });
 
 test('hosts connect to the restored seeder without a warning once its old certificate is revoked', async () => {
@@ -228,8 +245,8 @@ test('hosts connect to the restored seeder without a warning once its old certif
   await bank1.kill('SIGTERM');
   // Without its saved members, the host has only the bootstrap address, which names the old seeder.
   await rm(join(bank1.directory, 'members.json'));
-  bank1 = await site.start('bank-1');
-  expect(await runQuarry(['status', '--data', bank1.directory])).toMatchObject({
+  bank1 = await start('bank-1');
+  expect(await attemptOn(bank1, 'status')).toMatchObject({
     out: expect.not.stringMatching(/banned|did not try to connect/),
   });
 });

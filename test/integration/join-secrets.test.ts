@@ -10,6 +10,7 @@ import {
   findFreePort,
   flagArgs,
   nodeCommand,
+  runInProcess,
   runQuarry,
   type Cluster,
   type Member,
@@ -24,9 +25,9 @@ let listen: string;
 const at = (...path: string[]): string => join(cluster.root, ...path);
 const startSeeder = (): Promise<Member> => cluster.startSeeder([at('image.raw')], flagArgs({ listen }));
 const show = async (...flags: string[]): Promise<JoinTokenSummary> =>
-  JSON.parse((await runQuarry(['join', '--show', '--json', '--data', seeder.directory, ...flags])).out);
+  JSON.parse((await runInProcess(['join', '--show', '--json', '--data', seeder.directory, ...flags])).out);
 const joinArgs = (name: string): string[] => ['join', '--no-start', '-c', at(`${name}.toml`), '--data', at(name)];
-const joinAs = (name: string, token: string) => runQuarry([...joinArgs(name), token]);
+const joinAs = (name: string, token: string) => runInProcess([...joinArgs(name), token]);
 const hasClusterKey = (name: string): boolean => existsSync(at(name, 'cluster.key'));
 
 beforeAll(async () => {

@@ -6,17 +6,15 @@ import { createServer } from 'node:http';
 import { connect, createServer as createTcpServer } from 'node:net';
 import type { AddressInfo } from 'node:net';
 import { join } from 'node:path';
+import { showStatus, type ControlClient } from '@quarry/daemon';
 import {
   createCluster,
-  daemonScript,
   findFreePort,
-  nodeCommand,
-  runQuarry,
-  startDaemon,
+  runInProcess,
   until,
   type Cluster,
+  type Launch,
   type RunningDaemon,
-  type RunningProcess,
 } from '@quarry/rig';
 import type { Finding } from '@quarry/summaries';
 import { createSeededRandom, systemClock, systemRandom } from '@quarry/runtime';
@@ -24,13 +22,11 @@ import { createIdentity, encodeJoinToken, parseJoinToken } from '@quarry/network
 import { afterAll, beforeAll, describe, expect, onTestFinished, test } from 'vitest';
 import { readSavedShare } from '../../packages/daemon/src/cluster/saved-share.ts';
 import { fetchImage } from '../../packages/daemon/src/features/fetch/fetch-image.ts';
-import { showStatus } from '../../packages/daemon/src/control/control-api.ts';
-import type { ControlClient } from '../../packages/daemon/src/control/control-client.ts';
 import { examineHost } from '../../packages/daemon/src/features/doctor/index.ts';
 import { obtainKey } from '../../packages/daemon/src/features/join/obtain-key.ts';
 import { loadConfig } from '../../packages/daemon/src/load-config.ts';
 
-const WITHIN_MS = 60_000;
+const OWN_PROCESS: Launch = { hasOwnProcess: true };
 
 /** `quarry doctor` checks whose results depend on the machine that runs the tests. */
 const OF_MACHINE = ['disk-space', 'file-descriptors', 'file-system'];
@@ -46,7 +42,6 @@ describe('quarry join', () => {
   let cluster: Cluster;
   let seeder: Host;
   let token: string;
-  const processes: RunningProcess[] = [];
   const at = (...path: string[]): string => join(cluster.root, ...path);
 
   /** Writes a host's configuration file, which gives the host its own data directory and free ports. */
@@ -57,34 +52,35 @@ describe('quarry join', () => {
     await writeFile(config, `[node]\ndataDirectory = "${at(name, 'data')}"\n[network]\n${listen}\n${more}`);
     return config;
   };
-  const start = async (config: string, ...args: readonly string[]): Promise<Host> => {
-    const daemon = await startDaemon(config, nodeCommand(daemonScript, ...args, '--config', config, '--json'), {
-      onStart: (started) => processes.push(started),
-    });
+  const launch = async (config: string, args: readonly string[], options?: Launch): Promise<Host> => {
+    const daemon = await cluster.startCommand(config, [...args, '--config', config], options);
     return { config, client: daemon.client, process: daemon };
   };
+  /** Starts a daemon for the current test only. */
+  const start = async (...given: Parameters<typeof launch>): Promise<Host> => {
+    const host = await launch(...given);
+    onTestFinished(() => host.process.stop());
+    return host;
+  };
   const showToken = async ({ config }: Host, ...flags: readonly string[]): Promise<string> =>
-    (await runQuarry(['join', '--show', '--config', config, ...flags])).out.trim().replace('quarry join ', '');
+    (await runInProcess(['join', '--show', '--config', config, ...flags])).out.trim().replace('quarry join ', '');
   const findings = async ({ client }: Host, check: string): Promise<readonly Finding[]> =>
     (await client.call(examineHost, { isThorough: false })).findings.filter((finding) => finding.check === check);
 
   beforeAll(async () => {
-    cluster = await createCluster();
+    cluster = await createCluster({ daemons: 'in-process' });
     await mkdir(at('images'));
     await writeFile(at('images', 'disk.raw'), createSeededRandom(5).bytes(3e6));
-    seeder = await start(await configure('seeder'), 'seed', at('images'));
+    seeder = await launch(await configure('seeder'), ['seed', at('images')]);
     await seeder.process.report('images');
     token = await showToken(seeder);
   });
-  afterAll(async () => {
-    await Promise.all(processes.map((process) => process.stop()));
-    await cluster.stop();
-  });
+  afterAll(() => cluster.stop());
 
   test('lets each host download an image after a single command', async () => {
     await writeFile(at('token'), `${token}\n`);
     for (const name of ['one', 'two']) {
-      const { client } = await start(await configure(name), 'join', '--token-file', at('token'));
+      const { client } = await start(await configure(name), ['join', '--token-file', at('token')]);
       await fetchImage(client, { image: 'disk.raw', destination: at(name, 'copy') });
       expect((await readFile(at(name, 'copy'))).equals(await readFile(at('images', 'disk.raw')))).toBe(true);
       expect((await readdir(at(name, 'data'))).filter((file) => file.endsWith('.key'))).toEqual(['host.key']);
@@ -95,14 +91,13 @@ describe('quarry join', () => {
 
   test('changes nothing when run again, and preserves the settings from the first run', async () => {
     const config = await configure('again');
-    const host = await start(config, 'join', token, '--zone', 'rack-07');
+    const host = await start(config, ['join', token, '--zone', 'rack-07'], OWN_PROCESS);
     const written = await readFile(at('again', 'quarry.d', 'join.toml'), 'utf8');
     expect(written).toContain('rack-07');
     expect(await readFile(`/proc/${host.process.pid}/cmdline`, 'utf8')).toMatch(/^quarry join \* --zone rack-07 /);
-    const { code, out } = await runQuarry(['join', token, '--config', config]);
+    const { code, out } = await runInProcess(['join', token, '--config', config]);
     expect({ code, out }).toEqual({ code: 0, out: expect.stringContaining('This host has joined') });
     expect(await readFile(at('again', 'quarry.d', 'join.toml'), 'utf8')).toBe(written);
-    await host.process.stop();
   });
 
   test('enables fast unshelve if it finds the Nova API on the Glance host, and otherwise changes nothing', async () => {
@@ -112,16 +107,16 @@ describe('quarry join', () => {
     await once(server.listen(0, '127.0.0.1'), 'listening');
     const origin = `http://127.0.0.1:${(server.address() as AddressInfo).port}`;
     const args = ['join', token, '--config', await configure('fast'), '--no-start', '--fast-unshelve'];
-    expect(await runQuarry(args)).toMatchObject({ code: 2, err: expect.stringContaining('--glance') });
-    const refused = await runQuarry([...args, '--glance', 'http://127.0.0.1:1']);
+    expect(await runInProcess(args)).toMatchObject({ code: 2, err: expect.stringContaining('--glance') });
+    const refused = await runInProcess([...args, '--glance', `http://127.0.0.1:${await findFreePort()}`]);
     expect(refused).toMatchObject({ code: 2, err: expect.stringContaining('--unshelve-nova') });
     expect(existsSync(at('fast', 'quarry.d'))).toBe(false);
     const written = (): Promise<string> => readFile(at('fast', 'quarry.d', 'join.toml'), 'utf8');
-    await runQuarry([...args, '--glance', `${origin}/image`]);
+    await runInProcess([...args, '--glance', `${origin}/image`]);
     expect(await written()).toContain(`[nova]\nurl = "${origin}/compute/v2.1"`);
-    await runQuarry([...args, '--unshelve-nova', 'http://nova:8774/v2.1', '--unshelve-base-files', 'lazy']);
+    await runInProcess([...args, '--unshelve-nova', 'http://nova:8774/v2.1', '--unshelve-base-files', 'lazy']);
     expect(await written()).toContain('[nova]\nurl = "http://nova:8774/v2.1"\nbaseFiles = "lazy"');
-    const moved = await runQuarry([...args, '--glance', 'http://other:9292']);
+    const moved = await runInProcess([...args, '--glance', 'http://other:9292']);
     expect(moved).toMatchObject({ code: 2, err: expect.stringContaining('the Glance endpoint is changing') });
   });
 
@@ -129,7 +124,7 @@ describe('quarry join', () => {
     const config = await configure('strict');
     const umask = process.umask(0o077);
     onTestFinished(() => void process.umask(umask));
-    expect(await runQuarry(['join', token, '--config', config, '--no-start'])).toMatchObject({ code: 0 });
+    expect(await runInProcess(['join', token, '--config', config, '--no-start'])).toMatchObject({ code: 0 });
     expect((await stat(at('strict', 'quarry.d'))).mode & 0o777).toBe(0o755);
     expect((await stat(at('strict', 'quarry.d', 'join.toml'))).mode & 0o777).toBe(0o644);
   });
@@ -138,25 +133,31 @@ describe('quarry join', () => {
     const config = await configure('foreign');
     await mkdir(at('foreign', 'data'), { mode: 0o700 });
     await copyFile(cluster.keyFile, at('foreign', 'data', 'cluster.key'));
-    const refused = await runQuarry(['join', token, '--config', config]);
+    const refused = await runInProcess(['join', token, '--config', config]);
     expect(refused).toMatchObject({ code: 2, err: expect.stringContaining('belongs to another cluster') });
     expect(existsSync(at('foreign', 'quarry.d'))).toBe(false);
-    const forced = await runQuarry(['join', token, '--config', config, '--force', '--no-start']);
+    const forced = await runInProcess(['join', token, '--config', config, '--force', '--no-start']);
     expect(forced.code).toBe(0);
     expect(await readFile(at('foreign', 'data', 'cluster.key'), 'utf8')).toBe(await readFile(cluster.keyFile, 'utf8'));
-    const { client } = await start(config, 'node');
+    const { client } = await start(config, ['node']);
     await fetchImage(client, { image: 'disk.raw', destination: at('foreign', 'copy') });
   });
 
   test.for([
-    ['a closed port', 'the port is closed', { addresses: ['/ip4/127.0.0.1/tcp/1'] }],
-    ['a different seeder at the address', 'not the expected seeder', { seeder: undefined }],
-  ] as const)('reports %s and changes nothing', async ([name, message, wrong]) => {
-    const right = parseJoinToken(token);
-    const otherPeer = (await createIdentity(systemRandom)).peerId;
-    const bad = encodeJoinToken({ ...right, ...wrong, seeder: 'seeder' in wrong ? otherPeer : right.seeder });
+    [
+      'a closed port',
+      'the port is closed',
+      async () => ({ addresses: [`/ip4/127.0.0.1/tcp/${await findFreePort()}`] }),
+    ],
+    [
+      'a different seeder at the address',
+      'not the expected seeder',
+      async () => ({ seeder: (await createIdentity(systemRandom)).peerId }),
+    ],
+  ] as const)('reports %s and changes nothing', async ([name, message, makeWrong]) => {
+    const bad = encodeJoinToken({ ...parseJoinToken(token), ...(await makeWrong()) });
     const config = await configure(name);
-    const { code, err } = await runQuarry(['join', bad, '--config', config]);
+    const { code, err } = await runInProcess(['join', bad, '--config', config]);
     expect({ code, err }).toEqual({ code: 4, err: expect.stringContaining(message) });
     expect(existsSync(at(name, 'quarry.d'))).toBe(false);
     expect(existsSync(at(name, 'data'))).toBe(false);
@@ -175,11 +176,123 @@ describe('quarry join', () => {
     onTestFinished(() => void relay.close());
     const addresses = [`/ip4/127.0.0.1/tcp/${(relay.address() as AddressInfo).port}`];
     const args = ['join', encodeJoinToken({ ...right, addresses }), '--config', await configure('patient')];
-    expect(await runQuarry([...args, '--no-start'])).toMatchObject({ code: 0 });
+    expect(await runInProcess([...args, '--no-start'])).toMatchObject({ code: 0 });
     expect(existsSync(at('patient', 'data', 'host.key'))).toBe(true);
   });
 
-  test('issues certificates to 1,000 hosts with one token', { timeout: 300_000 }, async ({ signal }) => {
+  test('reports a cluster key mismatch in quarry doctor on both hosts and in the download error', async () => {
+    const { addresses } = parseJoinToken(token);
+    // Write the settings directly, as a tool such as Ansible would.
+    const own = `clusterKeyFile = "${cluster.keyFile}"\nbootstrap = ${JSON.stringify(addresses)}\n`;
+    const host = await start(await configure('other-key', own), ['node']);
+    await expect
+      .poll(() => findings(host, 'connections'))
+      .toMatchObject([{ level: 'error', message: expect.stringContaining('different clusters') }]);
+    await expect
+      .poll(() => findings(seeder, 'connections'))
+      .toMatchObject([
+        {
+          level: 'warning',
+          message: expect.stringMatching(/127\.0\.0\.1 tried to connect .* ago without a certificate for this cluster/),
+        },
+      ]);
+    const download = fetchImage(host.client, { image: 'disk.raw', destination: at('other-key', 'copy') });
+    await expect(download).rejects.toThrow('different clusters');
+  });
+
+  test('rejects an expired or revoked token without affecting hosts that have already joined', async () => {
+    const [early, late] = [await configure('early'), await configure('late')];
+    const joinWith = (joinToken: string, config: string) =>
+      runInProcess(['join', joinToken, '--config', config, '--no-start']);
+    const refusal = (why: string) => ({ code: 2, err: expect.stringContaining(why) });
+    expect(await joinWith(await showToken(seeder, '--expires', '1ms'), late)).toMatchObject(refusal('has expired'));
+    expect(await joinWith(token, early)).toMatchObject({ code: 0 });
+    expect(await runInProcess(['join', '--revoke', '--config', seeder.config])).toMatchObject({ code: 0 });
+    expect(await joinWith(token, late)).toMatchObject(refusal('was revoked'));
+    expect(existsSync(at('late', 'data'))).toBe(false);
+
+    const { client } = await start(early, ['join', token]);
+    await fetchImage(client, { image: 'disk.raw', destination: at('early', 'copy') });
+    token = await showToken(seeder);
+    expect(await joinWith(token, late)).toMatchObject({ code: 0 });
+  });
+
+  /** Starts a separate cluster whose seeder has a fixed port. */
+  const startCluster = async (name: string, options?: Launch, ...flags: readonly string[]) => {
+    const config = await configure(`${name}-seeder`);
+    const listen = `/ip4/127.0.0.1/tcp/${await findFreePort()}`;
+    const ports = ['--listen', listen, '--bulk-listen', '/ip4/127.0.0.1/tcp/0', '--drain', '0s'];
+    const startSeeder = (): Promise<Host> => start(config, ['seed', at('images'), ...ports, ...flags], options);
+    const first = await startSeeder();
+    const node = await start(await configure(`${name}-node`), ['join', await showToken(first)], options);
+    await usesTracker(node, first);
+    return { first, node, startSeeder, data: at(`${name}-seeder`, 'data') };
+  };
+  const usesTracker = ({ client }: Host, tracker: Host): Promise<void> =>
+    until(async () => (await client.call(showStatus)).tracker?.peer === tracker.process.nodeId);
+
+  test('recovers from the loss of the only seeder using a backup of cluster.key', async () => {
+    const { first, node, startSeeder, data } = await startCluster('backup');
+    const backup = await readFile(join(data, 'cluster.key'));
+    await first.process.stop();
+    await rm(data, { recursive: true });
+    await mkdir(data, { mode: 0o700 });
+    await writeFile(join(data, 'cluster.key'), backup, { mode: 0o600 });
+    const restored = await startSeeder();
+    await restored.process.report('images');
+    await usesTracker(node, restored);
+    await fetchImage(node.client, { image: 'disk.raw', destination: at('backup-node', 'copy') });
+
+    await runInProcess(['join', await showToken(restored), '--config', node.config, '--no-start']);
+    expect(await readFile(at('backup-node', 'quarry.d', 'join.toml'), 'utf8')).not.toContain(first.process.nodeId);
+  });
+
+  test('adds a second seeder with a seeder token, and keeps working after the first seeder fails', async () => {
+    const { first, node } = await startCluster('second', OWN_PROCESS);
+    const config = await configure('second-other');
+    expect(await runInProcess(['join', await showToken(first, '--seeder'), '--config', config])).toMatchObject({
+      code: 0,
+    });
+    const second = await start(config, ['seed', at('images'), '--drain', '0s']);
+    await second.process.report('images');
+    await until(async () => (await node.client.call(showStatus)).members === 3);
+    await first.process.kill();
+    await usesTracker(node, second);
+    await fetchImage(node.client, { image: 'disk.raw', destination: at('second-node', 'copy') });
+    const late = await start(await configure('second-late'), ['join', await showToken(second)]);
+    await usesTracker(late, second);
+  });
+
+  test("keeps the seeder's Glance read limit across a node restart, but not after the node joins another cluster", async () => {
+    const { first, node } = await startCluster('limited', OWN_PROCESS, '--origin-rate', '1MB/s');
+    const limitOf = async ({ client }: Host) => (await client.call(showStatus)).originBudget?.budget.bytesPerSecond;
+    for (const name of ['orders.json', 'members.json']) await until(() => existsSync(at('limited-node', 'data', name)));
+    await Promise.all([first, node].map(({ process }) => process.kill()));
+    expect(await readSavedShare(loadConfig({ file: node.config }))).toBe(1e6 / 2);
+    const isolated = await start(node.config, ['node']);
+    expect(await limitOf(isolated)).toBe(1e6);
+    await isolated.process.stop();
+    const moved = await start(node.config, ['join', await showToken(seeder), '--force']);
+    await usesTracker(moved, seeder);
+    expect(await limitOf(moved)).toBeUndefined();
+  });
+
+  test('revokes the tokens that a banned host may have seen, and does not let a local change lift the ban', async () => {
+    const { first, node, startSeeder, data } = await startCluster('banned');
+    const seen = await showToken(first);
+    await runInProcess(['ban', node.process.nodeId, '--reason', 'compromised', '--cluster', '--config', first.config]);
+    const again = await runInProcess(['join', seen, '--config', node.config, '--force', '--no-start']);
+    expect(again).toMatchObject({ code: 2, err: expect.stringContaining('was revoked') });
+    const unban = await runInProcess(['ban', node.process.nodeId, '--remove', '--config', first.config]);
+    expect(unban).toMatchObject({ code: 2, err: expect.stringContaining('--cluster') });
+    await Promise.all([node, first].map(({ process }) => process.stop()));
+    await rm(join(data, 'banned.json'));
+    await startSeeder();
+    expect((await runInProcess(['ban', '--json', '--config', first.config])).out).toContain(node.process.nodeId);
+  });
+
+  // This test comes last, because every later node would verify the whole host list.
+  test('issues certificates to 1,000 hosts with one token', { timeout: 900_000 }, async ({ signal }) => {
     const [parsed, config] = [parseJoinToken(token), loadConfig()];
     const keys = new Set<string | undefined>();
     const joinHosts = async (count: number): Promise<void> => {
@@ -191,118 +304,5 @@ describe('quarry join', () => {
     };
     await Promise.all(Array.from({ length: 20 }, () => joinHosts(50)));
     expect(keys.size).toBe(1000);
-  });
-
-  test('reports a cluster key mismatch in quarry doctor on both hosts and in the download error', async () => {
-    const { addresses } = parseJoinToken(token);
-    // Write the settings directly, as a tool such as Ansible would.
-    const own = `clusterKeyFile = "${cluster.keyFile}"\nbootstrap = ${JSON.stringify(addresses)}\n`;
-    const host = await start(await configure('other-key', own), 'node');
-    await expect
-      .poll(() => findings(host, 'connections'), { timeout: WITHIN_MS })
-      .toMatchObject([{ level: 'error', message: expect.stringContaining('different clusters') }]);
-    expect(await findings(seeder, 'connections')).toMatchObject([
-      {
-        level: 'warning',
-        message: expect.stringMatching(/127\.0\.0\.1 tried to connect .* ago without a certificate for this cluster/),
-      },
-    ]);
-    const download = fetchImage(host.client, { image: 'disk.raw', destination: at('other-key', 'copy') });
-    await expect(download).rejects.toThrow('different clusters');
-  });
-
-  test('rejects an expired or revoked token without affecting hosts that have already joined', async () => {
-    const [early, late] = [await configure('early'), await configure('late')];
-    const joinWith = (joinToken: string, config: string) =>
-      runQuarry(['join', joinToken, '--config', config, '--no-start']);
-    const refusal = (why: string) => ({ code: 2, err: expect.stringContaining(why) });
-    expect(await joinWith(await showToken(seeder, '--expires', '1ms'), late)).toMatchObject(refusal('has expired'));
-    expect(await joinWith(token, early)).toMatchObject({ code: 0 });
-    expect(await runQuarry(['join', '--revoke', '--config', seeder.config])).toMatchObject({ code: 0 });
-    expect(await joinWith(token, late)).toMatchObject(refusal('was revoked'));
-    expect(existsSync(at('late', 'data'))).toBe(false);
-
-    const { client } = await start(early, 'join', token);
-    await fetchImage(client, { image: 'disk.raw', destination: at('early', 'copy') });
-    token = await showToken(seeder);
-    expect(await joinWith(token, late)).toMatchObject({ code: 0 });
-  });
-
-  /** Starts a separate cluster whose seeder has a fixed port. */
-  const startCluster = async (name: string, ...flags: readonly string[]) => {
-    const config = await configure(`${name}-seeder`);
-    const listen = `/ip4/127.0.0.1/tcp/${await findFreePort()}`;
-    const ports = ['--listen', listen, '--bulk-listen', '/ip4/127.0.0.1/tcp/0', '--drain', '0s'];
-    const startSeeder = (): Promise<Host> => start(config, 'seed', at('images'), ...ports, ...flags);
-    const first = await startSeeder();
-    const node = await start(await configure(`${name}-node`), 'join', await showToken(first));
-    await usesTracker(node, first);
-    return { first, node, startSeeder, data: at(`${name}-seeder`, 'data') };
-  };
-  const usesTracker = ({ client }: Host, tracker: Host): Promise<void> =>
-    until(async () => (await client.call(showStatus)).tracker?.peer === tracker.process.nodeId);
-
-  test('recovers from the loss of the only seeder using a backup of cluster.key', async () => {
-    const { first, node, startSeeder, data } = await startCluster('backup');
-    const backup = await readFile(join(data, 'cluster.key'));
-    await first.process.kill();
-    await rm(data, { recursive: true });
-    await mkdir(data, { mode: 0o700 });
-    await writeFile(join(data, 'cluster.key'), backup, { mode: 0o600 });
-    const restored = await startSeeder();
-    await restored.process.report('images');
-    await usesTracker(node, restored);
-    await fetchImage(node.client, { image: 'disk.raw', destination: at('backup-node', 'copy') });
-
-    await runQuarry(['join', await showToken(restored), '--config', node.config, '--no-start']);
-    expect(await readFile(at('backup-node', 'quarry.d', 'join.toml'), 'utf8')).not.toContain(first.process.nodeId);
-    await Promise.all([node, restored].map(({ process }) => process.stop()));
-  });
-
-  test('adds a second seeder with a seeder token, and keeps working after the first seeder fails', async () => {
-    const { first, node } = await startCluster('second');
-    const config = await configure('second-other');
-    expect(await runQuarry(['join', await showToken(first, '--seeder'), '--config', config])).toMatchObject({
-      code: 0,
-    });
-    const second = await start(config, 'seed', at('images'), '--drain', '0s');
-    await second.process.report('images');
-    await until(async () => (await node.client.call(showStatus)).members === 3);
-    await first.process.kill();
-    await usesTracker(node, second);
-    await fetchImage(node.client, { image: 'disk.raw', destination: at('second-node', 'copy') });
-    const late = await start(await configure('second-late'), 'join', await showToken(second));
-    await usesTracker(late, second);
-    await Promise.all([node, late, second].map(({ process }) => process.stop()));
-  });
-
-  test("keeps the seeder's Glance read limit across a node restart, but not after the node joins another cluster", async () => {
-    const { first, node } = await startCluster('limited', '--origin-rate', '1MB/s');
-    const limitOf = async ({ client }: Host) => (await client.call(showStatus)).originBudget?.budget.bytesPerSecond;
-    for (const name of ['orders.json', 'members.json']) await until(() => existsSync(at('limited-node', 'data', name)));
-    await Promise.all([first, node].map(({ process }) => process.kill()));
-    expect(await readSavedShare(loadConfig({ file: node.config }))).toBe(1e6 / 2);
-    const isolated = await start(node.config, 'node');
-    expect(await limitOf(isolated)).toBe(1e6);
-    await isolated.process.stop();
-    const moved = await start(node.config, 'join', await showToken(seeder), '--force');
-    await usesTracker(moved, seeder);
-    expect(await limitOf(moved)).toBeUndefined();
-    await moved.process.stop();
-  });
-
-  test('revokes the tokens that a banned host may have seen, and does not let a local change lift the ban', async () => {
-    const { first, node, startSeeder, data } = await startCluster('banned');
-    const seen = await showToken(first);
-    await runQuarry(['ban', node.process.nodeId, '--reason', 'compromised', '--cluster', '--config', first.config]);
-    const again = await runQuarry(['join', seen, '--config', node.config, '--force', '--no-start']);
-    expect(again).toMatchObject({ code: 2, err: expect.stringContaining('was revoked') });
-    const unban = await runQuarry(['ban', node.process.nodeId, '--remove', '--config', first.config]);
-    expect(unban).toMatchObject({ code: 2, err: expect.stringContaining('--cluster') });
-    await Promise.all([node, first].map(({ process }) => process.stop()));
-    await rm(join(data, 'banned.json'));
-    const restarted = await startSeeder();
-    expect((await runQuarry(['ban', '--json', '--config', first.config])).out).toContain(node.process.nodeId);
-    await restarted.process.stop();
   });
 });

@@ -1,20 +1,11 @@
 // Erases a tenant's snapshots from a cluster with two seeders. The tests share one cluster, and each depends on the state
 // left by the previous test.
-import {
-  createCluster,
-  runQuarry,
-  startGatewayNode,
-  startGlanceSeeder,
-  until,
-  type Cluster,
-  type GatewayNode,
-  type Member,
-  type Seeder,
-} from '@quarry/rig';
+import { changeLimits, purgeImages, showStatus } from '@quarry/daemon';
+import { startSmallSite, until, type GatewayNode, type Seeder } from '@quarry/rig';
 import { afterAll, beforeAll, expect, test } from 'vitest';
-import { changeLimits, purgeImages, showStatus } from '../../packages/daemon/src/control/control-api.ts';
-import { hasPinned, runOn } from './support/named-hosts.ts';
-import { newImage, startSmallGlance, type GlanceImage } from './support/small-glance.ts';
+import { attemptOn, downloadsCorrectly, hasMembers, runOn, type Daemon } from './support/daemon-steps.ts';
+import { hasPinned } from './support/marked-snapshots.ts';
+import { newImage, startSmallGlance, type GlanceImage, type Site, type SmallGlance } from './support/small-glance.ts';
 
 const MIB = 2 ** 20;
 const snapshotOf = (owner: string): GlanceImage => ({
@@ -24,52 +15,38 @@ const snapshotOf = (owner: string): GlanceImage => ({
 const [erased, kept] = [snapshotOf('a1'), snapshotOf('b2')];
 const SEEDER_FLAGS = ['--watch', '1s', '--drain', '0s', '--raw-images', 'false', '--single-group'];
 
-let cluster: Cluster;
-let glance: Awaited<ReturnType<typeof startSmallGlance>>;
+let site: Site;
+let glance: SmallGlance;
 let first: Seeder;
 let second: Seeder;
 let one: GatewayNode;
 let two: GatewayNode;
 
-const startNode = (name: string) => startGatewayNode(cluster, name, glance.url, [...first.joining, '--drain', '0s']);
-const quarry = ({ directory }: Pick<Member, 'directory'>, ...args: string[]) =>
-  runQuarry([...args, '--data', directory]);
-const hasMembers = (count: number) =>
-  until(async () => (await first.member().client.call(showStatus)).members === count);
-const cachedBytes = async ({ client }: Member): Promise<number> => (await client.call(showStatus)).cache.cachedBytes;
-async function download({ url }: GatewayNode, { id, bytes }: GlanceImage): Promise<void> {
-  const response = await fetch(`${url}/v2/images/${id}/file`, { headers: { 'x-auth-token': 'tenant' } });
-  expect(bytes.equals(Buffer.from(await response.arrayBuffer()))).toBe(true);
+const cachedBytes = async ({ client }: Daemon): Promise<number> => (await client.call(showStatus)).cache.cachedBytes;
+async function download(node: GatewayNode, image: GlanceImage): Promise<void> {
+  expect(await downloadsCorrectly(node, image)).toBe(true);
 }
 
 beforeAll(async () => {
-  cluster = await createCluster();
   glance = await startSmallGlance([erased, kept]);
-  first = await startGlanceSeeder(cluster, glance.url, { flags: SEEDER_FLAGS });
-  const flags = [...SEEDER_FLAGS, ...first.joining];
-  [second, one, two] = await Promise.all([
-    startGlanceSeeder(cluster, glance.url, { name: 'second', flags }),
-    startNode('one'),
-    startNode('two'),
-  ]);
-  await hasMembers(4);
+  site = await startSmallSite(glance, { seeder: { flags: SEEDER_FLAGS }, nodeFlags: ['--drain', '0s'] });
+  first = site.seeder;
+  [second, one, two] = await Promise.all([site.addSeeder('second'), site.startNode('one'), site.startNode('two')]);
+  await hasMembers(first, 4);
   await runOn(first, 'prefetch', erased.id, kept.id, '--all-zones');
 });
-afterAll(async () => {
-  await cluster.stop();
-  glance.stop();
-});
+afterAll(() => site?.stop());
 
 test('a purge names the offline hosts, and reaches them when they return', async () => {
   expect(JSON.parse(await runOn(two, 'images', '--by-project', '--json'))).toMatchObject({
     cachedBytes: await cachedBytes(two),
     projects: expect.arrayContaining([{ project: 'a1', images: 1, cachedBytes: 2 * MIB, presentBytes: 2 * MIB }]),
   });
-  expect(await quarry(first, 'purge', 'project:a', '--cluster')).toMatchObject({ code: 3 });
+  expect(await attemptOn(first, 'purge', 'project:a', '--cluster')).toMatchObject({ code: 3 });
   await Promise.all([two.kill(), second.kill()]);
-  await hasMembers(2);
-  expect(await quarry(first, 'purge', 'project:typo', '--cluster')).toMatchObject({ code: 4 });
-  const { code, out } = await quarry(first, 'purge', 'project:A1', '--cluster', '--json');
+  await hasMembers(first, 2);
+  expect(await attemptOn(first, 'purge', 'project:typo', '--cluster')).toMatchObject({ code: 4 });
+  const { code, out } = await attemptOn(first, 'purge', 'project:A1', '--cluster', '--json');
   expect(code).toBe(4);
   expect(JSON.parse(out).hosts).toEqual(
     expect.arrayContaining([
@@ -82,14 +59,14 @@ test('a purge names the offline hosts, and reaches them when they return', async
   // A restart loses the tombstones, so only the saved purge remains.
   await Promise.all([first.kill(), one.kill()]);
   await first.start();
-  [one, two] = await Promise.all([startNode('one'), startNode('two'), second.start()]);
-  await hasMembers(4);
+  [one, two] = await Promise.all([site.startNode('one'), site.startNode('two'), second.start()]);
+  await hasMembers(first, 4);
   await until(async () => (await cachedBytes(two)) === 2 * MIB);
   expect(await hasPinned(two, kept.id)).toBe(true);
-  expect(await quarry(first, 'purge', 'project:typo', '--cluster')).toMatchObject({ code: 3 });
+  expect(await attemptOn(first, 'purge', 'project:typo', '--cluster')).toMatchObject({ code: 3 });
   for (const seeder of [first, second])
     await expect
-      .poll(async () => JSON.parse((await quarry(seeder, 'shelved', '--json')).out).snapshots)
+      .poll(async () => JSON.parse((await attemptOn(seeder, 'shelved', '--json')).out).snapshots)
       .toContainEqual(
         expect.objectContaining({ image: erased.id, unready: expect.objectContaining({ reason: 'purged' }) }),
       );
@@ -125,16 +102,16 @@ test('a download from other hosts completes although the snapshot is purged in t
   await two.client.call(changeLimits, { downloadBytesPerSecond: 32_768 });
   const downloading = download(two, kept);
   await until(async () => (await two.client.call(showStatus)).cache.presentBytes > 0);
-  await first.member().client.call(purgeImages, { what: 'project:b2', isClusterWide: true });
+  await first.client.call(purgeImages, { what: 'project:b2', isClusterWide: true });
   await two.client.call(changeLimits, { downloadBytesPerSecond: null });
   await downloading;
-  await expect.poll(async () => (await quarry(first, 'purge', 'project:b2', '--cluster')).code).toBe(0);
-  expect(await Promise.all([one, two, first.member(), second.member()].map(cachedBytes))).toEqual([0, 0, 0, 0]);
+  await expect.poll(async () => (await attemptOn(first, 'purge', 'project:b2', '--cluster')).code).toBe(0);
+  expect(await Promise.all([one, two, first, second].map(cachedBytes))).toEqual([0, 0, 0, 0]);
 });
 
 test('a pause is incomplete while a banned host can still read from the store', async () => {
   await runOn(first, 'ban', two.id, '--reason', 'broken', '--cluster');
-  const { code, out } = await quarry(first, 'pause', '--cluster', '--json');
+  const { code, out } = await attemptOn(first, 'pause', '--cluster', '--json');
   expect(code).toBe(4);
   const hosts = JSON.parse(out).hosts as { state: string }[];
   expect(hosts.filter(({ state }) => state !== 'done')).toMatchObject([{ peer: two.id, state: 'failed' }]);

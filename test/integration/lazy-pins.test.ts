@@ -6,7 +6,7 @@ import { join } from 'node:path';
 import { buffer } from 'node:stream/consumers';
 import { findRawImage, openImageFile } from '@quarry/download';
 import { generateClusterKey } from '@quarry/network';
-import { runQuarry, until } from '@quarry/rig';
+import { runInProcess, until } from '@quarry/rig';
 import { createLifecycle, silentLogger as logger, systemClock, systemRandom } from '@quarry/runtime';
 import { expect, onTestFinished, test } from 'vitest';
 import { metricCatalog } from '../../packages/daemon/src/catalogs.ts';
@@ -77,7 +77,7 @@ test('a host finishes downloading a deleted raw image after a seeder restart, wh
 
 test('"quarry dependents" on a stopped seeder lists a host until that host releases its raw image', async () => {
   const { root, open } = await createCores();
-  const findDependents = () => runQuarry(['dependents', '--data', join(root, 'seeder')]);
+  const findDependents = () => runInProcess(['dependents', '--data', join(root, 'seeder')]);
   let seeder = await open('seeder');
   const openHost = () => open('host', { 'network.bootstrap': seeder.network.addresses() });
   await publish(seeder, 1, 'image');

@@ -2,27 +2,30 @@
 // are full.
 import { execFile } from 'node:child_process';
 import { randomBytes } from 'node:crypto';
-import { readFile, writeFile } from 'node:fs/promises';
+import { mkdtempDisposable, readFile, writeFile } from 'node:fs/promises';
+import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { promisify } from 'node:util';
-import { createCluster, startGatewayNode, startGlanceSeeder, until } from '@quarry/rig';
+import { listNow, showPins, startPrefetch } from '@quarry/daemon';
+import { readMetric, startSmallSite, until } from '@quarry/rig';
 import { summaryPaths, type DownloadSummary } from '@quarry/summaries';
 import { expect, onTestFinished, test } from 'vitest';
-import { showMetrics } from '../../packages/daemon/src/control/control-api.ts';
 import { query } from '../../packages/daemon/src/control/control-call.ts';
-import { showPins } from '../../packages/daemon/src/features/pins/api.ts';
-import { startPrefetch } from '../../packages/daemon/src/features/prefetch/api.ts';
-import { listNow } from '../../packages/daemon/src/features/watch/api.ts';
 import { describeWith } from '../setup/describe-with.ts';
-import { statusOf } from './support/attacked-cluster.ts';
-import { imageOfBytes, newImage, startSmallGlance } from './support/small-glance.ts';
+import { attemptOn, hasMembers, statusOf } from './support/daemon-steps.ts';
+import { imageOfBytes, newImage, startSmallGlance, type GlanceImage, type Site } from './support/small-glance.ts';
 
 const DISK_BYTES = 4 * 2 ** 20;
 
-async function startCloud() {
-  const cluster = await createCluster();
-  onTestFinished(() => cluster.stop());
-  const raw = join(cluster.root, 'disk');
+async function startWith(images: readonly GlanceImage[], ...flags: string[]): Promise<Site> {
+  const site = await startSmallSite(await startSmallGlance(images), { daemons: 'in-process', seeder: { flags } });
+  onTestFinished(() => site.stop());
+  return site;
+}
+
+async function createCompressedSnapshot(): Promise<GlanceImage> {
+  await using directory = await mkdtempDisposable(join(tmpdir(), 'quarry-readiness-'));
+  const raw = join(directory.path, 'disk');
   // Only four bits of each byte are random, so that qemu-img can compress the clusters.
   await writeFile(
     raw,
@@ -30,102 +33,96 @@ async function startCloud() {
   );
   await promisify(execFile)('qemu-img', ['convert', '-c', '-f', 'raw', '-O', 'qcow2', raw, `${raw}.qcow2`]);
   const fields = { name: 'web-shelved', created_at: new Date().toISOString() };
-  const snapshot = { ...imageOfBytes(await readFile(`${raw}.qcow2`), 'private'), fields };
-  const glance = await startSmallGlance([snapshot]);
-  onTestFinished(glance.stop);
-  return { cluster, snapshot, url: glance.url };
+  return { ...imageOfBytes(await readFile(`${raw}.qcow2`), 'private'), fields };
 }
 
 describeWith(['qemu-utils', 'Landlock'], 'snapshot readiness', () => {
   test('counts a prefetched compressed snapshot as ready only while no host prepares disks', async () => {
-    const { cluster, snapshot, url } = await startCloud();
-    const seeder = await startGlanceSeeder(cluster, url, {
-      flags: ['--watch', '1m', '--shelved-replicas', '1', '--single-group'],
-    });
-    const readiness = async () => (await statusOf(seeder.member())).readiness;
+    const snapshot = await createCompressedSnapshot();
+    const { cluster, seeder } = await startWith(
+      [snapshot],
+      '--watch',
+      '1m',
+      '--shelved-replicas',
+      '1',
+      '--single-group',
+    );
+    const readiness = async () => (await statusOf(seeder)).readiness;
     await cluster.startNode('plain', seeder.joining);
-    await until(async () => (await seeder.hasRawImage(snapshot.id)) && (await statusOf(seeder.member())).members === 2);
-    await seeder.member().client.call(startPrefetch, { images: [snapshot.id], nodes: [], zones: [], percent: 100 });
+    await until(async () => (await seeder.hasRawImage(snapshot.id)) && (await statusOf(seeder)).members === 2);
+    await seeder.client.call(startPrefetch, { images: [snapshot.id], nodes: [], zones: [], percent: 100 });
     await until(async () => (await readiness())?.readySnapshots === 1);
 
     const nova = ['--unshelve-nova', 'http://127.0.0.1:1', '--unshelve-instances', join(cluster.root, 'instances')];
     await cluster.startNode('preparing', [...seeder.joining, ...nova]);
     await until(async () => (await readiness())?.readySnapshots === 0);
     expect(await readiness()).toMatchObject({ snapshots: 1, readySnapshots: 0, storeBytes: 0 }); // Nova can download it
-    expect(await seeder.member().client.call(showMetrics)).toMatch(/^quarry_shelved_count_is_exact 1$/m);
+    await expect.poll(() => readMetric(seeder, 'quarry_shelved_count_is_exact')).toBe(1);
   });
 
   test('counts the full size of a snapshot that no seeder has read as store reads', async () => {
-    const { cluster, url } = await startCloud();
-    const seeder = (await startGlanceSeeder(cluster, url)).member();
+    const { seeder } = await startWith([await createCompressedSnapshot()]);
     await until(async () => (await statusOf(seeder)).readiness?.snapshots === 1);
-    const { out } = await cluster.run('status', '--socket', join(seeder.directory, 'control.sock'));
+    const { out } = await attemptOn(seeder, 'status');
     expect(out).toMatch(/Shelved +0 of 1 .* It\s+would\s+read\s+2\.\d+ MiB/);
-    expect(await seeder.client.call(showMetrics)).toMatch(/^quarry_shelved_count_is_exact 1$/m);
+    await expect.poll(() => readMetric(seeder, 'quarry_shelved_count_is_exact')).toBe(1);
   });
 });
 
 /** Starts a seeder, and a host whose cache is too small for the only snapshot. */
 async function startFullCloud(ageDays: number) {
-  const cluster = await createCluster();
-  onTestFinished(() => cluster.stop());
   const createdAt = new Date(Date.now() - ageDays * 86_400_000).toISOString();
   const fields = { name: 'web\u001b[2J-shelved', disk_format: 'raw', created_at: createdAt };
   const snapshot = { ...newImage(8, 'private'), fields };
-  const glance = await startSmallGlance([snapshot]);
-  onTestFinished(glance.stop);
-  const seeder = await startGlanceSeeder(cluster, glance.url, { flags: ['--watch', '1m', '--single-group'] });
+  const site = await startWith([snapshot], '--watch', '1m', '--single-group');
+  const { cluster, glance, seeder } = site;
   const node = await cluster.startNode('full', [...seeder.joining, '--cache-size', '4MiB']);
-  await until(async () => (await statusOf(seeder.member())).members === 2);
-  const runOn = ({ directory }: { directory: string }, ...args: string[]) =>
-    cluster.run(...args, '--socket', join(directory, 'control.sock'));
+  await hasMembers(seeder, 2);
   const hasReason = async (reason: string): Promise<boolean> =>
-    (await statusOf(seeder.member())).readiness?.reasons[0]?.reason === reason;
-  return { cluster, glance, snapshot, seeder, node, runOn, hasReason };
+    (await statusOf(seeder)).readiness?.reasons[0]?.reason === reason;
+  return { cluster, glance, snapshot, seeder, node, hasReason };
 }
 
 test('warns on the seeder if no host has capacity for a recent snapshot, and reports how much cache to add', async () => {
-  const { snapshot, seeder, node, runOn, hasReason } = await startFullCloud(0);
+  const { snapshot, seeder, node, hasReason } = await startFullCloud(0);
   await until(() => hasReason('no-capacity'));
-  const { out } = await runOn(seeder, 'status');
+  const { out } = await attemptOn(seeder, 'status');
   expect(out).toMatch(/Add [\d.]+ MiB of cache/);
   expect(out).toContain('warning: 1 recent shelved snapshot cannot become ready: 1 no-capacity');
-  expect((await runOn(seeder, 'doctor', '--quick')).out).toContain('WARNING shelved:');
+  expect((await attemptOn(seeder, 'doctor', '--quick')).out).toContain('WARNING shelved:');
 
-  expect((await runOn(seeder, 'shelved')).out).toMatch(/^web\\\w+\[2J-shelved .* no-capacity +8.00 MiB/m);
-  const { snapshots } = JSON.parse((await runOn(seeder, 'shelved', '--json')).out);
+  expect((await attemptOn(seeder, 'shelved')).out).toMatch(/^web\\\w+\[2J-shelved .* no-capacity +8.00 MiB/m);
+  const { snapshots } = JSON.parse((await attemptOn(seeder, 'shelved', '--json')).out);
   expect(snapshots).toMatchObject([{ image: snapshot.id, isRecent: true, unready: { reason: 'no-capacity' } }]);
-  expect((await runOn(node, 'shelved')).err).toContain('run this command on a seeder');
+  expect((await attemptOn(node, 'shelved')).err).toContain('run this command on a seeder');
 });
 
 test('does not warn about an old snapshot, which becomes ready after the suggested prefetch', async () => {
-  const { cluster, glance, snapshot, seeder, runOn, hasReason } = await startFullCloud(40);
+  const { cluster, glance, snapshot, seeder, hasReason } = await startFullCloud(40);
   await until(() => hasReason('old'));
-  const { out } = await runOn(seeder, 'status');
+  const { out } = await attemptOn(seeder, 'status');
   expect(out).toContain('1 old (8.00 MiB)');
   expect(out).not.toMatch(/cannot become ready|of cache/);
-  expect((await runOn(seeder, 'doctor', '--quick')).out).not.toContain('WARNING shelved:');
+  expect((await attemptOn(seeder, 'doctor', '--quick')).out).not.toContain('WARNING shelved:');
 
   const largeHost = await cluster.startNode('roomy', seeder.joining);
-  await until(async () => (await statusOf(seeder.member())).members === 3);
-  expect(await runOn(seeder, 'prefetch', snapshot.id, '--hosts', largeHost.id)).toMatchObject({ code: 0 });
-  await until(async () => (await statusOf(seeder.member())).readiness?.readySnapshots === 1);
+  await hasMembers(seeder, 3);
+  expect(await attemptOn(seeder, 'prefetch', snapshot.id, '--hosts', largeHost.id)).toMatchObject({ code: 0 });
+  await until(async () => (await statusOf(seeder)).readiness?.readySnapshots === 1);
   expect(glance.readsOf(snapshot)).toBe(1);
 
   // The seeder shows the private snapshot's name, which the host that stores it does not learn.
   const name = String.raw`web\u001b[2J-shelved`;
-  const listOnConsole = () => seeder.member().client.call(query<DownloadSummary[]>(summaryPaths.clusterFetches));
+  const listOnConsole = () => seeder.client.call(query<DownloadSummary[]>(summaryPaths.clusterFetches));
   await until(async () => (await listOnConsole()).some(({ node }) => node === largeHost.id));
   expect(await listOnConsole()).toContainEqual(expect.objectContaining({ node: largeHost.id, imageName: name }));
-  expect((await runOn(seeder, 'explain', `${name}@${largeHost.id}`)).out).toContain(`${name} (`);
-  const { out: onHost } = await runOn(largeHost, 'explain');
+  expect((await attemptOn(seeder, 'explain', `${name}@${largeHost.id}`)).out).toContain(`${name} (`);
+  const { out: onHost } = await attemptOn(largeHost, 'explain');
   expect(onHost).toContain(snapshot.id);
   expect(onHost).not.toContain('-shelved');
 });
 
 test('keeps a snapshot that was shelved without Quarry off the hosts until one of them has served its project', async () => {
-  const cluster = await createCluster();
-  onTestFinished(() => cluster.stop());
   const snapshotOf = (owner: string, ageDays: number) => {
     const createdAt = new Date(Date.now() - ageDays * 86_400_000).toISOString();
     return {
@@ -134,13 +131,12 @@ test('keeps a snapshot that was shelved without Quarry off the hosts until one o
     };
   };
   const [served, unshelved, dedicated] = [snapshotOf('a', 0), snapshotOf('a', 90), snapshotOf('bank', 0)];
-  const glance = await startSmallGlance([served, unshelved, dedicated]);
-  onTestFinished(glance.stop);
-  const seeder = await startGlanceSeeder(cluster, glance.url, { flags: ['--watch', '1m'] });
-  const node = await startGatewayNode(cluster, 'pilot', glance.url, seeder.joining);
+  const site = await startWith([served, unshelved, dedicated], '--watch', '1m');
+  const { glance, seeder } = site;
+  const node = await site.startNode('pilot');
   const countNoGroup = async (): Promise<number | undefined> =>
-    (await statusOf(seeder.member())).readiness?.reasons.find(({ reason }) => reason === 'no-group')?.snapshots;
-  const run = (...args: string[]) => cluster.run(...args, '--data', seeder.directory);
+    (await statusOf(seeder)).readiness?.reasons.find(({ reason }) => reason === 'no-group')?.snapshots;
+  const run = (...args: string[]) => attemptOn(seeder, ...args);
   await until(async () => (await countNoGroup()) === 2);
   expect((await run('shelved')).out).toContain('pins.singleGroup');
   const prefetch = await run('prefetch', '--shelved', '--all-zones');
@@ -155,7 +151,7 @@ test('keeps a snapshot that was shelved without Quarry off the hosts until one o
 
   // The seeder remembers the project after the snapshot that proved it is gone, and after a restart.
   glance.delete(unshelved);
-  await seeder.member().client.call(listNow);
+  await seeder.client.call(listNow);
   await seeder.kill('SIGTERM');
   await seeder.start();
   await until(async () => (await countNoGroup()) === 1);
@@ -165,15 +161,10 @@ test('keeps a snapshot that was shelved without Quarry off the hosts until one o
 });
 
 test('replicates a snapshot again with a single store read when its owner changes, and releases the old replicas', async () => {
-  const cluster = await createCluster();
-  onTestFinished(() => cluster.stop());
-  const glance = await startSmallGlance([]);
-  onTestFinished(glance.stop);
-  const seeder = await startGlanceSeeder(cluster, glance.url, { flags: ['--watch', '1s'] });
-  const nodes = await Promise.all(
-    ['a', 'b'].map((name) => startGatewayNode(cluster, name, glance.url, seeder.joining)),
-  );
-  await until(async () => (await statusOf(seeder.member())).members === 3);
+  const site = await startWith([], '--watch', '1s');
+  const { glance, seeder } = site;
+  const nodes = await Promise.all(['a', 'b'].map((name) => site.startNode(name)));
+  await hasMembers(seeder, 3);
   const snapshot = { id: glance.queueSnapshot() };
   const url = `${nodes[0]?.url}/v2/images/${snapshot.id}/file`;
   const headers = { 'x-auth-token': 'of-a', 'content-type': 'application/octet-stream' };
@@ -181,8 +172,8 @@ test('replicates a snapshot again with a single store read when its owner change
   expect((await fetch(url, { method: 'PUT', headers, body })).status).toBe(204);
   glance.change(snapshot, { created_at: new Date().toISOString() });
   const awaitReplicas = async (): Promise<void> => {
-    await until(async () => (await statusOf(seeder.member())).readiness?.readySnapshots === 1);
-    const listStates = async () => (await seeder.member().client.call(showPins)).pins.map(({ state }) => state);
+    await until(async () => (await statusOf(seeder)).readiness?.readySnapshots === 1);
+    const listStates = async () => (await seeder.client.call(showPins)).pins.map(({ state }) => state);
     await until(async () => (await listStates()).join() === 'complete,complete');
   };
   await awaitReplicas();
@@ -194,6 +185,6 @@ test('replicates a snapshot again with a single store read when its owner change
   expect(body.equals(Buffer.from(await (await fetch(url, { headers })).arrayBuffer()))).toBe(true);
   expect(glance.readsOf(snapshot)).toBe(1);
   glance.delete(snapshot);
-  await seeder.member().client.call(listNow);
+  await seeder.client.call(listNow);
   for (const node of nodes) await until(async () => (await node.client.call(showPins)).pins.length === 0);
 });

@@ -4,6 +4,7 @@ import { randomUUID } from 'node:crypto';
 import { mkdir, readFile, rm, utimes, writeFile } from 'node:fs/promises';
 import { createServer } from 'node:https';
 import { join } from 'node:path';
+import { showHealth, showStatus } from '@quarry/daemon';
 import {
   createCluster,
   createStandbyHost,
@@ -15,11 +16,10 @@ import {
 } from '@quarry/rig';
 import { rootCertificates } from 'node:tls';
 import { afterAll, beforeAll, expect, test } from 'vitest';
-import { showHealth, showStatus } from '../../packages/daemon/src/control/control-api.ts';
 import { query } from '../../packages/gateway/test/support/start-gateway.ts';
 import { describeWith } from '../setup/describe-with.ts';
-import { originBytesOf } from './support/attacked-cluster.ts';
-import { newImage, startSmallGlance } from './support/small-glance.ts';
+import { originBytesOf } from './support/daemon-steps.ts';
+import { newImage, startSmallGlance, type SmallGlance } from './support/small-glance.ts';
 
 const instance = randomUUID();
 const image = { ...newImage(2), fields: { name: 'vm-shelved', instance_uuid: instance } };
@@ -27,7 +27,7 @@ const large = newImage(32);
 const headers = { 'x-auth-token': 'any', 'x-openstack-request-id': 'req-1', connection: 'close' };
 
 let cluster: Cluster;
-let glance: Awaited<ReturnType<typeof startSmallGlance>>;
+let glance: SmallGlance;
 beforeAll(async () => {
   cluster = await createCluster();
   glance = await startSmallGlance([image, large]);
@@ -198,4 +198,5 @@ test('the standby uses little memory, and exits for an upgrade only when Nova is
   const node = await host.startNode(glance.url);
   await host.standby().ended;
   expect(await isServedBy(node, host)).toBe(true);
+  await node.kill();
 });

@@ -4,15 +4,16 @@ import { globSync } from 'node:fs';
 import { mkdtemp, readFile, rm } from 'node:fs/promises';
 import { tmpdir } from 'node:os';
 import { dirname, join } from 'node:path';
-import { daemonScript } from '@quarry/rig';
+import { createCluster } from '@quarry/rig';
 import { silentLogger } from '@quarry/runtime';
 import { expect, expectTypeOf, onTestFinished, test } from 'vitest';
 import type { ServedImage, PurgeReport } from '../../packages/daemon/src/common/call-types.ts';
 import { openAllowanceFile } from '../../packages/daemon/src/features/watch/allowance-file.ts';
+import { WRITTEN_AT_MS } from '../stored-data/commands.ts';
+import { IMAGES } from '../stored-data/images.ts';
 import { listFields } from '../stored-data/json-fields.ts';
 import { readBack } from '../stored-data/read-back.ts';
 import { runScenario } from '../stored-data/scenario.ts';
-import { createSite, IMAGES, WRITTEN_AT_MS } from '../stored-data/site.ts';
 
 const FROZEN = join(import.meta.dirname, '../stored-data');
 const commits = globSync('*/data.tar.gz', { cwd: FROZEN }).map(dirname);
@@ -44,12 +45,12 @@ test.for(commits)('a seeder and a node open the data directories of commit %s wh
   const root = await unpack(commit);
   const contents = JSON.parse(await readFile(join(FROZEN, commit, 'contents.json'), 'utf8'));
   // Objects can gain fields, but lists must have exactly the same items.
-  expect(await readBack(daemonScript, root)).toMatchObject(contents);
+  expect(await readBack(root, { daemons: 'in-process' })).toMatchObject(contents);
 });
 
 test('no field in the --json output of a release has been removed, renamed or retyped', async () => {
-  await using site = createSite(daemonScript, await createRoot(), WRITTEN_AT_MS);
-  const current = new Set(listFields(await runScenario(site)));
+  await using cluster = await createCluster({ daemons: 'in-process', wallMs: WRITTEN_AT_MS });
+  const current = new Set(listFields(await runScenario(cluster)));
   const lists = await Promise.all(globSync(`${FROZEN}/*/fields.txt`).map((path) => readFile(path, 'utf8')));
   const released = lists.flatMap((text) => text.trimEnd().split('\n'));
   expect(released).toEqual(

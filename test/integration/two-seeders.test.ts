@@ -5,15 +5,24 @@ import { randomBytes } from 'node:crypto';
 import { readFile, writeFile } from 'node:fs/promises';
 import { join } from 'node:path';
 import { promisify } from 'node:util';
-import { createCluster, findMissingForFuse, startGatewayNode, until, type Cluster, type Member } from '@quarry/rig';
+import { isGlanceId } from '@quarry/content';
+import { changeLimits, listImages, purgeImages } from '@quarry/daemon';
+import {
+  createCluster,
+  findFreePort,
+  findMissingForFuse,
+  startLazyHost,
+  until,
+  wipeData,
+  type Cluster,
+  type Member,
+} from '@quarry/rig';
 import { expect, onTestFinished, test } from 'vitest';
 import { fetchImage } from '../../packages/daemon/src/features/fetch/fetch-image.ts';
-import { changeLimits, purgeImages } from '../../packages/daemon/src/control/control-api.ts';
 import { readLazy } from '../../packages/files/test/lazy/read-lazy.ts';
 import { describeIf, describeWith } from '../setup/describe-with.ts';
-import { statusOf } from './support/attacked-cluster.ts';
-import { BOOT_SECTOR, startLazyHost, type LazyBase } from './support/lazy-host.ts';
-import { createSeederPair } from './support/seeder-pair.ts';
+import { statusOf } from './support/daemon-steps.ts';
+import { BOOT_SECTOR, openLazyBase, type LazyBase } from './support/lazy-bases.ts';
 import { imageOfBytes, startSmallGlance, type GlanceImage } from './support/small-glance.ts';
 
 const MIB = 2 ** 20;
@@ -47,6 +56,24 @@ async function startCluster(): Promise<Cluster> {
   return cluster;
 }
 
+/** Two seeders that bootstrap from each other. Each resolves once it has signed its images and their raw images. */
+async function prepareSeeders(cluster: Cluster, flags: readonly string[] = []) {
+  const addresses = await Array.fromAsync({ length: 2 }, async () => `/ip4/127.0.0.1/tcp/${await findFreePort()}`);
+  const [one = '', other = ''] = addresses;
+  const starter = (name: string, listen: string, bootstrap: string) => async (what: readonly string[]) => {
+    const network = ['--listen', listen, '--bulk-listen', '/ip4/127.0.0.1/tcp/0', '--bootstrap', bootstrap];
+    const seeder = await cluster.startSeeder(what, [...network, '--drain', '0s', ...flags], { name });
+    await until(async () => {
+      const images = await seeder.client.call(listImages, {});
+      const ready = images.filter(({ image, rawImageBytes = 0 }) => rawImageBytes > 0 || !isGlanceId(image));
+      return ready.length >= what.length;
+    });
+    return seeder;
+  };
+  const joining = addresses.flatMap((address) => ['--bootstrap', address]);
+  return { startFirst: starter('first', one, other), startSecond: starter('second', other, one), joining };
+}
+
 async function writeImage({ root }: Cluster, name: string, bytes: Buffer): Promise<string> {
   await writeFile(join(root, name), bytes);
   return join(root, name);
@@ -76,10 +103,10 @@ async function startCloud() {
   const glance = await startSmallGlance([earlier, ...images]);
   onTestFinished(glance.stop);
   const origin = ['--origin', 'glance', '--origin-url', glance.url];
-  const pair = await createSeederPair(cluster, origin);
-  const startNode = (name: string, flags: readonly string[] = []) =>
-    startGatewayNode(cluster, name, glance.url, [...pair.joining, ...origin, ...flags]);
-  return { ...pair, root: cluster.root, images, ids: images.map(({ id }) => id), earlier: earlier.id, startNode };
+  const pair = await prepareSeeders(cluster, origin);
+  const startHost = () =>
+    startLazyHost(cluster, 'node', { glanceUrl: glance.url, flags: [...pair.joining, ...origin, ...SLOW] });
+  return { ...pair, images, ids: images.map(({ id }) => id), earlier: earlier.id, startHost };
 }
 
 type Cloud = Awaited<ReturnType<typeof startCloud>>;
@@ -90,27 +117,32 @@ type Cloud = Awaited<ReturnType<typeof startCloud>>;
 type FailureCase = (cloud: Cloud) => Promise<{ readonly fail: () => Promise<Member> }>;
 
 const failureCases: Record<string, FailureCase> = {
-  async 'a seeder dies after the other seeder adopted its manifests'({ first, second, ids, earlier }) {
-    const dying = await first.start([earlier, ...ids]);
-    const survivor = await second.start(ids);
+  async 'a seeder dies after the other seeder adopted its manifests'({ startFirst, startSecond, ids, earlier }) {
+    const dying = await startFirst([earlier, ...ids]);
+    const survivor = await startSecond(ids);
     return { fail: () => dying.kill().then(() => survivor) };
   },
-  async 'a seeder dies and the other seeder chunked the images independently'({ first, second, ids, earlier }) {
-    await (await second.start(ids)).kill('SIGTERM');
-    const dying = await first.start([earlier, ...ids]);
+  async 'a seeder dies and the other seeder chunked the images independently'({
+    startFirst,
+    startSecond,
+    ids,
+    earlier,
+  }) {
+    await (await startSecond(ids)).kill('SIGTERM');
+    const dying = await startFirst([earlier, ...ids]);
     const fail = async (): Promise<Member> => {
-      const survivor = await second.start(ids);
+      const survivor = await startSecond(ids);
       await dying.kill();
       return survivor;
     };
     return { fail };
   },
-  async 'the only seeder loses its cache and reads the images again'({ first, ids, earlier }) {
-    const dying = await first.start([earlier, ...ids]);
+  async 'the only seeder loses its cache and reads the images again'({ startFirst, ids, earlier }) {
+    const dying = await startFirst([earlier, ...ids]);
     const fail = async (): Promise<Member> => {
       await dying.kill();
-      await first.loseCache();
-      return await first.start(ids);
+      await wipeData(dying.directory);
+      return await startFirst(ids);
     };
     return { fail };
   },
@@ -121,10 +153,10 @@ describeWith(['qemu-utils', 'Landlock'], 'two seeders', () => {
     test.for(Object.entries(failureCases))('remain readable, even after a purge, when %s', async ([, setUpCase]) => {
       const cloud = await startCloud();
       const { fail } = await setUpCase(cloud);
-      await using host = await startLazyHost(cloud, 'node');
-      const node = await cloud.startNode('node', [...host.flags, ...SLOW]);
+      const host = await cloud.startHost();
+      const node = host.node();
       const opened = [];
-      for (const { id, disk } of cloud.images) opened.push({ file: await host.open(node, id), disk });
+      for (const { id, disk } of cloud.images) opened.push({ file: await openLazyBase(host, id), disk });
 
       const seeder = await fail();
       const reading = Promise.all(opened.map(({ file, disk }) => expectLastBytes(file, disk)));
@@ -142,11 +174,11 @@ describeWith(['qemu-utils', 'Landlock'], 'two seeders', () => {
 
   test('continues a download from the other seeder, which has a different manifest for the image', async () => {
     const cluster = await startCluster();
-    const { first, second, joining } = await createSeederPair(cluster);
+    const { startFirst, startSecond, joining } = await prepareSeeders(cluster);
     const disk = newDisk();
     const paths = [await writeImage(cluster, 'fetched', disk)];
-    await (await second.start(paths)).kill('SIGTERM');
-    const dying = await first.start([await writeImage(cluster, 'earlier', newDisk()), ...paths]);
+    await (await startSecond(paths)).kill('SIGTERM');
+    const dying = await startFirst([await writeImage(cluster, 'earlier', newDisk()), ...paths]);
     const node = await cluster.startNode('node', [...joining, ...SLOW]);
     const destination = join(cluster.root, 'destination');
     const steps = new Set<string>();
@@ -154,7 +186,7 @@ describeWith(['qemu-utils', 'Landlock'], 'two seeders', () => {
     const fetching = fetchImage(node.client, { image: 'fetched', destination }, { onProgress });
     await until(() => steps.has('fetching'));
 
-    await second.start(paths);
+    await startSecond(paths);
     await dying.kill();
     await liftLimit(node);
     await fetching;

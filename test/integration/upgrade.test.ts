@@ -1,9 +1,7 @@
 // Runs the previous release and this checkout in the same cluster, and on the same data directories.
-import { execFile } from 'node:child_process';
 import { randomBytes } from 'node:crypto';
 import { readdir, readFile, writeFile } from 'node:fs/promises';
 import { join } from 'node:path';
-import { promisify } from 'node:util';
 import {
   awaitListed,
   createCluster,
@@ -11,7 +9,10 @@ import {
   findFreePort,
   flagArgs,
   nodeCommand,
+  runInProcess,
   runQuarry,
+  startGatewayNode,
+  startGlanceSeeder,
   startProcess,
   until,
   type Cluster,
@@ -19,7 +20,7 @@ import {
 } from '@quarry/rig';
 import { createGlanceClient, readAccessLog, readsOfImageData, startGlance, type Glance } from '@quarry/rig/openstack';
 import { errorCode, messageOf } from '@quarry/runtime';
-import { afterAll, beforeAll, describe, expect, onTestFinished, test } from 'vitest';
+import { afterAll, beforeAll, expect, onTestFinished, test } from 'vitest';
 import type { FetchToFileReport } from '../../packages/daemon/src/features/fetch/fetch-image.ts';
 import * as api from '../../packages/daemon/src/control/control-api.ts';
 import { pinImage } from '../../packages/daemon/src/features/pins/api.ts';
@@ -28,16 +29,15 @@ import { version } from '../../packages/daemon/src/version.ts';
 import { bundlePrevious, hasPreviousCommit, PREVIOUS_VERSION, previousCommit } from '../../tools/previous-build.ts';
 import { describeWithGlance } from '../glance/describe-with-glance.ts';
 import { makeBytes } from '../openstack/scenarios/make-bytes.ts';
+import { describeIf } from '../setup/describe-with.ts';
 
 const IMAGE_BYTES = 2 ** 20 + 4321;
 type Name = 'seeder' | 'a' | 'b';
 type Build = 'previous' | 'current';
 type Host = Member & { readonly build: Build; readonly url: string };
 
-if (await hasPreviousCommit()) describeWithGlance('rolling upgrades and downgrades', upgradeSuite);
-else
-  describe('upgrades', () =>
-    test.skip(`this clone is missing commit ${previousCommit}: run "git fetch --unshallow"`, () => {}));
+const missing = (await hasPreviousCommit()) ? [] : [`commit ${previousCommit}: run "git fetch --unshallow"`];
+describeIf(missing, 'the previous release', () => describeWithGlance('rolling upgrades and downgrades', upgradeSuite));
 
 function upgradeSuite(): void {
   let cluster: Cluster;
@@ -50,18 +50,18 @@ function upgradeSuite(): void {
   const bytesOf = new Map<string, Buffer>();
 
   async function start(name: Name, build: Build): Promise<void> {
-    const command = [scripts[build]];
+    const launch = { command: [scripts[build]] };
     if (name === 'seeder') {
-      const seederFlags = flagArgs({ listen, origin: 'glance', 'origin-url': glance.url, watch: '1h' });
-      hosts.seeder = { ...(await cluster.startSeeder([], seederFlags, { command })), build, url: '' };
+      const seeder = await startGlanceSeeder(cluster, glance.url, { listen, launch, flags: ['--watch', '1h'] });
+      hosts.seeder = { ...seeder.member(), build, url: '' };
       return;
     }
-    const gateway = `127.0.0.1:${await findFreePort()}`;
-    const { address: bootstrap } = hosts.seeder;
-    // On a busy machine, a download can stall for seconds. That must not make the node fall back to Glance.
-    const flags = flagArgs({ bootstrap, gateway, glance: glance.url, 'gateway-stall': '60s' });
-    hosts[name] = { ...(await cluster.startNode(name, flags, { command })), build, url: `http://${gateway}` };
+    const flags = ['--bootstrap', hosts.seeder.address];
+    hosts[name] = { ...(await startGatewayNode(cluster, name, glance.url, flags, launch)), build };
   }
+
+  const runWith = (build: Build, ...args: string[]) =>
+    build === 'current' ? runInProcess(args) : runQuarry(args, { script: scripts.previous });
 
   async function untilJoined(): Promise<void> {
     const versionOf = ({ build }: Host): string => (build === 'current' ? version : PREVIOUS_VERSION);
@@ -86,8 +86,9 @@ function upgradeSuite(): void {
   async function fetchPublic({ build, directory }: Host, image: string) {
     const destination = join(cluster.root, `fetched-${directory.at(-1)}-${image}`);
     const args = ['fetch', image, destination, '--overwrite', '--json', '--data', directory];
-    const { stdout } = await promisify(execFile)(process.execPath, ['--conditions=source', scripts[build], ...args]);
-    const { bytesBySource } = JSON.parse(stdout) as FetchToFileReport;
+    const { code, out, err } = await runWith(build, ...args);
+    expect(code, err).toBe(0);
+    const { bytesBySource } = JSON.parse(out) as FetchToFileReport;
     expect(bytesOf.get(image)?.equals(await readFile(destination))).toBe(true);
     return bytesBySource;
   }
@@ -128,9 +129,7 @@ function upgradeSuite(): void {
   async function purgeEverywhere(): Promise<void> {
     const image = publicImages.shift() ?? '';
     const { build, directory } = hosts.seeder;
-    const { code, out } = await runQuarry(['purge', image, '--cluster', '--json', '--data', directory], {
-      script: scripts[build],
-    });
+    const { code, out } = await runWith(build, 'purge', image, '--cluster', '--json', '--data', directory);
     expect(code).toBe(0);
     for (const { id, client } of Object.values(hosts)) {
       expect(JSON.parse(out).hosts).toContainEqual(expect.objectContaining({ peer: id, state: 'done' }));
@@ -173,7 +172,7 @@ function upgradeSuite(): void {
 
   test('upgrades a node before its seeder, and lists the outdated hosts in the status', async () => {
     await change('a', 'current');
-    const status = (...args: string[]) => runQuarry(['status', '--data', hosts.a.directory, ...args]);
+    const status = (...args: string[]) => runInProcess(['status', '--data', hosts.a.directory, ...args]);
     expect(JSON.parse((await status('--json')).out)).toMatchObject({
       versions: [
         { version, isBehind: false, hosts: [expect.any(String)] },
@@ -228,7 +227,7 @@ function upgradeSuite(): void {
     const flags = { data: directory, 'cluster-key-file': cluster.keyFile, gateway: new URL(url).host };
     const node = startProcess('b', nodeCommand(daemonScript, 'node', ...flagArgs({ ...flags, glance: glance.url })));
     onTestFinished(() => node.stop());
-    await until(async () => (await runQuarry(['status', '--data', directory])).err.includes('Quarry 7.0.0 wrote'));
+    await until(async () => (await runInProcess(['status', '--data', directory])).err.includes('Quarry 7.0.0 wrote'));
     const response = await fetch(`${url}/v2/images/${id}/file`);
     expect(bytes.equals(Buffer.from(await response.arrayBuffer()))).toBe(true);
   });

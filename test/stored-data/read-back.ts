@@ -3,14 +3,14 @@ import { readdir, readFile } from 'node:fs/promises';
 import { join } from 'node:path';
 import { imageRef } from '@quarry/content';
 import { certify, createIdentity, createLibp2pNetwork, loadClusterKey, parsePeerId } from '@quarry/network';
-import type { RunningDaemon } from '@quarry/rig';
+import { createCluster, type Cluster, type ClusterOptions, type RunningDaemon } from '@quarry/rig';
 import { silentLogger, systemClock, systemRandom } from '@quarry/runtime';
 import { summaryPaths } from '@quarry/summaries';
 import { query } from '../../packages/daemon/src/control/control-call.ts';
 import { wasPublicAnswer, wasPublicRequest } from '../../packages/daemon/src/images/public-history-messages.ts';
 import { startSmallGlance } from '../integration/support/small-glance.ts';
-import { bytesOf, createSite, IMAGES, INSTANCE, stop, UNSEEN_SNAPSHOT, WRITTEN_AT_MS } from './site.ts';
-import type { HostName, Json, Site } from './site.ts';
+import { run, startNode, startSeeder, stop, WRITTEN_AT_MS, type HostName, type Json } from './commands.ts';
+import { bytesOf, IMAGES, INSTANCE, UNSEEN_SNAPSHOT } from './images.ts';
 
 const pick = (from: Json, fields: string): Json =>
   Object.fromEntries(fields.split(' ').flatMap((name) => (from[name] === undefined ? [] : [[name, from[name]]])));
@@ -18,24 +18,27 @@ const sorted = (list: Json[], fields: string): Json[] =>
   list.map((each) => pick(each, fields)).toSorted((a, b) => (JSON.stringify(a) < JSON.stringify(b) ? -1 : 1));
 
 /** The result is the same for every build that opens the directories whole. */
-export async function readBack(script: string, root: string): Promise<Json> {
+export async function readBack(root: string, build: ClusterOptions): Promise<Json> {
   // The hosts never meet and Glance has no images, so neither can replace what it has lost.
   const glance = await startSmallGlance([]);
   using cleanup = new DisposableStack();
   cleanup.defer(() => glance.stop());
-  await using site = createSite(script, root, WRITTEN_AT_MS + 3_600_000);
-  const [seederDaemon] = await Promise.all([site.startSeeder(`${glance.url}/unavailable`), site.startNode(glance.url)]);
-  const [seeder, node] = await Promise.all([readHost(site, 'controller'), readHost(site, 'compute-1')]);
+  await using cluster = await createCluster({ ...build, root, wallMs: WRITTEN_AT_MS + 3_600_000 });
+  const [seederDaemon] = await Promise.all([
+    startSeeder(cluster, `${glance.url}/unavailable`),
+    startNode(cluster, glance.url),
+  ]);
+  const [seeder, node] = await Promise.all([readHost(cluster, 'controller'), readHost(cluster, 'compute-1')]);
   const fetched = join(root, 'fetched');
-  const { bytesBySource } = await site.run('compute-1', 'fetch', IMAGES.base.id, fetched);
+  const { bytesBySource } = await run(cluster, 'compute-1', 'fetch', IMAGES.base.id, fetched);
   return {
     seeder: {
       ...seeder,
-      hosts: sorted(await site.run('controller', 'hosts'), 'peer name role group'),
-      watched: (await site.run('controller', 'watch')).counts,
+      hosts: sorted(await run(cluster, 'controller', 'hosts'), 'peer name role group'),
+      watched: (await run(cluster, 'controller', 'watch')).counts,
       readiness: await seederDaemon.client.call(query(summaryPaths.shelvedHistory)),
       wasPublic: await askAboutRetiredImage(root, seederDaemon),
-      skippedInGlance: await listPurgedImages(site, seederDaemon),
+      skippedInGlance: await listPurgedImages(cluster, seederDaemon),
     },
     node: { ...node, fetched: { bytesBySource, isRight: bytesOf('debian').equals(await readFile(fetched)) } },
     setAside: (await readdir(root, { recursive: true })).filter((name) => name.endsWith('.damaged')),
@@ -62,14 +65,14 @@ async function askAboutRetiredImage(root: string, seeder: RunningDaemon): Promis
 }
 
 /** Restarts the seeder with a Glance that has only purged images, and returns those that it still refuses to read. */
-async function listPurgedImages(site: Site, seeder: RunningDaemon): Promise<Json[]> {
+async function listPurgedImages(cluster: Cluster, seeder: RunningDaemon): Promise<Json[]> {
   const glance = await startSmallGlance([IMAGES.purged, UNSEEN_SNAPSHOT]);
   using cleanup = new DisposableStack();
   cleanup.defer(() => glance.stop());
   await stop(seeder);
-  const restarted = await site.startSeeder(glance.url);
-  await site.run('controller', 'watch', 'now');
-  const { images } = await site.run('controller', 'watch', '--stage', 'skipped');
+  const restarted = await startSeeder(cluster, glance.url);
+  await run(cluster, 'controller', 'watch', 'now');
+  const { images } = await run(cluster, 'controller', 'watch', '--stage', 'skipped');
   await stop(restarted);
   return sorted(
     images.filter(({ reason }: Json) => /purge/.test(reason)),
@@ -77,18 +80,18 @@ async function listPurgedImages(site: Site, seeder: RunningDaemon): Promise<Json
   );
 }
 
-async function readHost(site: Site, host: HostName): Promise<Json> {
-  const { nodeId, cache, control, today, swarm } = await site.run(host, 'status');
-  const downloads: Json[] = await site.run(host, 'explain');
+async function readHost(cluster: Cluster, host: HostName): Promise<Json> {
+  const { nodeId, cache, control, today, swarm } = await run(cluster, host, 'status');
+  const downloads: Json[] = await run(cluster, host, 'explain');
   const explain = async ({ fetch }: Json): Promise<Json> => {
-    const explained = await site.run(host, 'explain', fetch);
+    const explained = await run(cluster, host, 'explain', fetch);
     const overlap = explained.words.find((line: string) => line.includes('other download'));
     return { ...explained, overlappingDownloads: Number.parseInt(overlap ?? '0') };
   };
-  const { pins } = await site.run(host, 'pin');
-  const images: Json[] = await site.run(host, 'images', '--by-demand');
-  const audit: Json[] = await site.run(host, 'audit');
-  const { snapshots = [] } = await site.run(host, 'explain', INSTANCE);
+  const { pins } = await run(cluster, host, 'pin');
+  const images: Json[] = await run(cluster, host, 'images', '--by-demand');
+  const audit: Json[] = await run(cluster, host, 'audit');
+  const { snapshots = [] } = await run(cluster, host, 'explain', INSTANCE);
   return {
     nodeId,
     cache: pick(cache, 'packs presentBytes pinnedPacks'),

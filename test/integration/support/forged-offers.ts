@@ -4,15 +4,15 @@ import { createManifestBuilder, createPackDescriptor, digestOf, encodeManifest }
 import { encodePackDescriptor, fixed64k, packSalt, signImageRecord } from '@quarry/content';
 import type { DedupScope, ImageRecord, Manifest, PackDescriptor } from '@quarry/content';
 import type { SignAnswer, SignRequest } from '@quarry/download';
-import type { Member } from '@quarry/rig';
 import { systemClock } from '@quarry/runtime';
 import { segmentChannel } from '@quarry/tracker/decisions';
 import { seederRequest, signAnswer } from '../../../packages/download/src/images/sign-messages.ts';
-import { noUpdate } from './attacked-cluster.ts';
-import type { GlanceImage } from './attacked-cluster.ts';
+import type { Daemon } from './daemon-steps.ts';
+import { noUpdate } from './hostile-acts.ts';
 import type { HostileHost, Session } from './hostile-host.ts';
+import type { GlanceImage } from './small-glance.ts';
 
-export async function askSeeder(host: HostileHost, seeder: Member, request: SignRequest): Promise<SignAnswer> {
+export async function askSeeder(host: HostileHost, seeder: Daemon, request: SignRequest): Promise<SignAnswer> {
   return signAnswer.decode(await host.call(seeder, 'images/seeder', seederRequest.encode({ sign: request })));
 }
 
@@ -22,7 +22,7 @@ export function signAs(host: HostileHost, { key }: GlanceImage, { id, dedupScope
 }
 
 /** Offers the manifest for the image. `served` in the result counts the requests for the manifest. */
-export async function offer(host: HostileHost, seeder: Member, image: GlanceImage, manifest: Manifest) {
+export async function offer(host: HostileHost, seeder: Daemon, image: GlanceImage, manifest: Manifest) {
   const served = { manifests: 0 };
   host.answer('manifest', () => {
     served.manifests += 1;

@@ -1,14 +1,13 @@
 // Forged tombstones and settings that hosts must ignore, no matter which host relays them.
 import { imageLocator, signTombstone } from '@quarry/content';
 import type { PeerId, Signer } from '@quarry/content';
-import type { Member } from '@quarry/rig';
+import { listBans, listImages } from '@quarry/daemon';
 import { systemClock } from '@quarry/runtime';
 import { encodeSetting } from '@quarry/tracker';
 import type { RelayedTombstone, SettingChange } from '@quarry/tracker';
-import { listBans, listImages } from '../../../packages/daemon/src/control/control-api.ts';
 import { signSetting } from '../../../packages/tracker/src/settings/cluster-setting.ts';
-import { statusOf } from './attacked-cluster.ts';
-import type { GlanceImage } from './attacked-cluster.ts';
+import { statusOf, type Daemon } from './daemon-steps.ts';
+import type { GlanceImage } from './small-glance.ts';
 
 interface Signers {
   readonly hostile: Signer;
@@ -51,11 +50,11 @@ export async function forgedSettings(signers: Signers & { readonly victim: strin
   return (await Promise.all(signed)).map(encodeSetting);
 }
 
-export async function settingsOn(daemon: Member) {
+export async function settingsOn(daemon: Daemon) {
   const { limits, control } = await statusOf(daemon);
   return { limits, control, bans: await daemon.client.call(listBans) };
 }
 
-export async function imageIdsOf({ client }: Member): Promise<string[]> {
+export async function imageIdsOf({ client }: Daemon): Promise<string[]> {
   return (await client.call(listImages, {})).map(({ image }) => image);
 }

@@ -6,14 +6,16 @@ import { chunkLength, chunkOffset, segmentChunks } from '@quarry/content';
 import type { ImageLocator, PackDescriptor, PackId } from '@quarry/content';
 import { imageChannel } from '@quarry/tracker';
 import { quotaChannel, segmentChannel } from '@quarry/tracker/decisions';
-import type { Assignment, PackNeed } from '@quarry/tracker/decisions';
+import type { Assignment, PackNeed, SegmentUpdate } from '@quarry/tracker/decisions';
 import { memberChannel } from '../../../packages/tracker/src/stream-messages.ts';
 import { PLAIN } from '../../../packages/transfer/src/blocks.ts';
 import { chunksOfMask } from '../../../packages/transfer/src/segment-messages.ts';
 import type { ChunkRequest } from '../../../packages/transfer/src/segment-messages.ts';
 import { block } from '../../../packages/transfer/test/support/raw-peer.ts';
-import { noUpdate, range } from './attacked-cluster.ts';
 import type { HostileHost, Session } from './hostile-host.ts';
+
+export const noUpdate: SegmentUpdate = { ended: [], holdings: [], needs: [], progress: [] };
+export const range = (count: number): number[] => Array.from({ length: count }, (_, at) => at);
 
 const SLICE_BYTES = 16_384;
 const segments = range(64);

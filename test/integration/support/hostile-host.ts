@@ -5,9 +5,9 @@ import { connect, createServer } from 'node:net';
 import type { AddressInfo, Socket } from 'node:net';
 import type { Duplex } from 'node:stream';
 import type { PeerId } from '@quarry/content';
-import { certify, createIdentity, createLibp2pNetwork } from '@quarry/network';
+import { certify, createIdentity, createLibp2pNetwork, loadClusterKey } from '@quarry/network';
 import type { ClusterKey, Credentials, MessageStream } from '@quarry/network';
-import type { Member as Daemon } from '@quarry/rig';
+import { startSmallSite, type SeederOptions } from '@quarry/rig';
 import { silentLogger, systemClock as clock, systemRandom as random } from '@quarry/runtime';
 import type { Channel, Member, Role } from '@quarry/tracker';
 import { blobRequest } from '../../../packages/download/src/images/blob-messages.ts';
@@ -17,8 +17,10 @@ import { LENGTH_BYTES } from '../../../packages/transfer/src/blocks.ts';
 import { chunkRequest, SEGMENT_PROTOCOL } from '../../../packages/transfer/src/segment-messages.ts';
 import type { ChunkRequest } from '../../../packages/transfer/src/segment-messages.ts';
 import { connectRaw, serveRaw } from '../../../packages/transfer/test/support/raw-peer.ts';
+import type { Daemon } from './daemon-steps.ts';
+import { startSmallGlance, type GlanceImage } from './small-glance.ts';
 
-export interface HostileOptions {
+interface HostileOptions {
   /** Defaults to a new host that has joined as a node. */
   readonly credentials?: Credentials;
   /** The loopback address that the host connects from. */
@@ -31,15 +33,31 @@ export interface HostileOptions {
   readonly isGoodId?: (peer: PeerId) => boolean;
 }
 
+export type JoinedHost = Awaited<ReturnType<AttackedSite['hostile']['join']>>;
 export type HostileHost = Awaited<ReturnType<typeof startIdentity>>;
 /** One end of a stream between a host and a tracker. Heartbeats are sent automatically. */
 export type Session = ReturnType<typeof sessionOn>;
+
+export type AttackedSite = Awaited<ReturnType<typeof startAttackedSite>>;
+
+/** Adds a compromised machine to a site. Glance has all `images`, and the seeder reads those in `seeded`. */
+export async function startAttackedSite(
+  images: readonly GlanceImage[],
+  { seeded = images, flags = [], ...options }: SeederOptions & { readonly seeded?: readonly GlanceImage[] } = {},
+) {
+  const seeder = { ...options, images: seeded.map(({ id }) => id), flags: ['--raw-images', 'false', ...flags] };
+  const site = await startSmallSite(await startSmallGlance(images), { seeder });
+  const clusterKey = (await loadClusterKey(site.cluster.keyFile)) as ClusterKey;
+  const hostile = createHostileMachine(clusterKey);
+  site.cluster.lifecycle.onClose('the compromised machine', async () => void (await hostile.close()));
+  return { ...site, clusterKey, hostile };
+}
 
 /**
  * Creates a factory for compromised hosts. The cluster key is used only to issue the certificates that the hosts
  * received before they were compromised.
  */
-export function createHostileMachine(clusterKey: ClusterKey) {
+function createHostileMachine(clusterKey: ClusterKey) {
   const closers: (() => unknown)[] = [];
   const start = (options: HostileOptions = {}) => startIdentity(clusterKey, options, (close) => closers.push(close));
   return {
@@ -109,13 +127,22 @@ async function startIdentity(clusterKey: ClusterKey, options: HostileOptions, on
       const stream = await network.openMessages(await dial(daemon), tracker.TRACKER_PROTOCOL, tracker.streamLimits);
       const session = sessionOn(stream);
       const [members, ready] = [new Map<string, Member>(), Promise.withResolvers<void>()];
+      const echoes = new Map<string, () => void>();
       session.onNotice(tracker.memberChannel, ({ joined, isComplete }) => {
         if (joined) members.set(joined.peer, joined);
+        if (joined?.peer === peer) echoes.get(joined.version)?.();
         if (isComplete) ready.resolve();
       });
       session.update(tracker.memberChannel, { member });
       await Promise.race([ready.promise, session.closed]);
-      return { ...session, members };
+      /** Resolves once the tracker has processed all earlier updates, or has closed the session. */
+      const sync = (): Promise<void> => {
+        const version = `0.${echoes.size}`;
+        const echoed = new Promise<void>((resolve) => echoes.set(version, resolve));
+        session.update(tracker.memberChannel, { member: { ...member, version } });
+        return Promise.race([echoed, session.closed]);
+      };
+      return { ...session, members, sync };
     },
     /** Accepts every host that chooses this host as its tracker. `onReady` is called after the member list is sent. */
     beTracker(onReady: (session: Session) => void, members: readonly Member[] = []): void {

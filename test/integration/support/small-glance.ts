@@ -7,6 +7,7 @@ import type { AddressInfo } from 'node:net';
 import { buffer } from 'node:stream/consumers';
 import { imageRef } from '@quarry/content';
 import type { ImageKey } from '@quarry/content';
+import type { SmallSite } from '@quarry/rig';
 import { createGlanceLike, glanceMetadata } from '../../../packages/origin/test/support/glance-like.ts';
 import { digestOf, serveBytes } from '../../../packages/origin/test/support/serve-bytes.ts';
 
@@ -18,6 +19,9 @@ export interface GlanceImage {
   /** Overrides for the image metadata, which by default describes a qcow2 image owned by project `a`. */
   readonly fields?: Readonly<Record<string, string>>;
 }
+
+export type SmallGlance = Awaited<ReturnType<typeof startSmallGlance>>;
+export type Site = SmallSite<SmallGlance>;
 
 /** A token that can list all images but cannot download any. */
 export const LISTING_TOKEN = 'may-only-list';
@@ -46,6 +50,7 @@ export async function startSmallGlance(images: readonly GlanceImage[], onUpload?
   for (const { id, bytes, visibility, fields } of images) store(id, bytes, { visibility, owner: 'a', ...fields });
   const server = createServer((request, response) => {
     if (request.url === '/') return void response.writeHead(300).end('{"versions": [{"id": "v2.0"}]}');
+    if (request.url === '/v2/schemas/image') return void response.end('{"name": "image", "properties": {}}');
     const [, id = ''] = /^\/v2\/images\/([^/]+)\/file/.exec(request.url ?? '') ?? [];
     const stored = glance.images.get(id);
     if (!stored) return glance.answer(request, response);
