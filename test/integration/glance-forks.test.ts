@@ -9,10 +9,10 @@ import { describeWithGlance } from '../glance/describe-with-glance.ts';
 describeWithGlance('several Glances', () => {
   test('have their own configuration, images and log, and pause and stop independently', async () => {
     const root = await mkdtempDisposable(join(tmpdir(), 'quarry-glance-'));
-    onTestFinished(root.remove);
+    onTestFinished(() => root.remove());
     const start = async (name: string, extraConfig = '') => {
       const glance = await startGlance({ dir: join(root.path, name), extraConfig });
-      onTestFinished(glance.stop);
+      onTestFinished(() => glance.stop());
       return glance;
     };
     const [capped, usual] = [await start('capped', '[DEFAULT]\nimage_size_cap = 10\n'), await start('usual')];
@@ -23,7 +23,9 @@ describeWithGlance('several Glances', () => {
     const { id } = await usual.createImage(image);
     capped.resume();
     await expect(capped.getImage(id)).rejects.toThrow('404');
-    expect((await readAccessLog(capped)).map(({ status }) => status).toSorted()).toEqual([201, 404, 413]);
+    expect((await readAccessLog(capped)).map(({ status }) => status).toSorted((a, b) => a - b)).toEqual([
+      201, 404, 413,
+    ]);
 
     await expect(start('broken', '[glance_store]\ndefault_store = none\n')).rejects.toThrow('default_store');
     await capped.stop();

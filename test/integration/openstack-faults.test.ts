@@ -89,7 +89,7 @@ describeWithOpenStack('gateway during Glance failures', () => {
     const bytes = Buffer.concat([large, small]);
     const response = await open(await makeImage(bytes));
     await cloud.glance.pause();
-    await skipDuring(expectTruncated(response, bytes)).finally(cloud.glance.resume);
+    await skipDuring(expectTruncated(response, bytes)).finally(() => cloud.glance.resume());
   });
 
   test('responds with 503 and a Content-Type, so that Nova retries, when Glance is unresponsive or down', async () => {

@@ -1,6 +1,6 @@
 import { randomUUID } from 'node:crypto';
 import { readFile } from 'node:fs/promises';
-import { systemClock } from '@quarry/runtime';
+import { until } from '../system/until.ts';
 
 interface LoggingGlance {
   readonly url: string;
@@ -21,27 +21,26 @@ export interface LoggedRequest {
 export const LOG_FORMAT = 'worker %(wid) "%(method) %(uri) %(proto)" %(status) %(size) bytes';
 const LINE = /worker (\d+) "(\S+) (\S+) HTTP\/1\.\d" (\d{3}) (\d+) bytes/g;
 const MARK_PATH = '/healthcheck?mark=';
-const WITHIN_MS = 60_000;
-const POLL_MS = 10;
 
 /** Returns all requests that Glance has served since it was first started. Waits for active transfers to finish. */
 export async function readAccessLog({ url, logFile, workers }: LoggingGlance): Promise<LoggedRequest[]> {
   // A request is logged only after its response, so send marker requests until every worker has logged one. All earlier
   // requests of those workers are then in the log too.
   const mark = MARK_PATH + randomUUID();
-  const signal = AbortSignal.timeout(WITHIN_MS);
-  for (;;) {
-    await Promise.all(Array.from({ length: workers }, async () => (await fetch(url + mark, { signal })).text()));
-    await systemClock.sleep(POLL_MS);
-    const marked = new Set<string | undefined>();
-    const requests: LoggedRequest[] = [];
-    for (const [, worker, method = '', path = '', status, bytes] of (await readFile(logFile, 'utf8')).matchAll(LINE)) {
-      if (path === mark) marked.add(worker);
-      if (!path.startsWith(MARK_PATH))
-        requests.push({ method, path, status: Number(status), responseBytes: Number(bytes) });
-    }
-    if (marked.size === workers) return requests;
-  }
+  let lines: RegExpExecArray[] = [];
+  await until(async () => {
+    await Promise.all(Array.from({ length: workers }, async () => (await fetch(url + mark)).text()));
+    lines = [...(await readFile(logFile, 'utf8')).matchAll(LINE)];
+    return new Set(lines.filter(([, , , path]) => path === mark).map(([, worker]) => worker)).size === workers;
+  });
+  return lines
+    .map(([, , method = '', path = '', status, bytes]) => ({
+      method,
+      path,
+      status: Number(status),
+      responseBytes: Number(bytes),
+    }))
+    .filter(({ path }) => !path.startsWith(MARK_PATH));
 }
 
 /** Returns the requests that downloaded image data, including 206 responses of just one byte. */

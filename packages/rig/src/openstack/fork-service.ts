@@ -1,6 +1,6 @@
 import { readFileSync } from 'node:fs';
 import { join } from 'node:path';
-import { setImmediate } from 'node:timers/promises';
+import { systemClock } from '@quarry/runtime';
 import { serviceEnvironment } from './service-environment.ts';
 import { startPythonProcess, type PythonProcess } from './python-process.ts';
 
@@ -29,7 +29,7 @@ const UWSGI = [
   ['/usr/bin/uwsgi', '--plugins', 'python3', '--wsgi-file', join(import.meta.dirname, 'preloaded-uwsgi.py')],
   ['--need-app', '--enable-threads', '--buffer-size', '65535'],
   // Each fork replaces this socket with its own.
-  ['--http-socket', '127.0.0.1:0', '--listen', '100'],
+  ['--http-socket', '127.0.0.1:0'],
   // uWSGI closes the connection after each response. Without this header, a client may try to reuse it.
   ['--add-header', 'Connection: close'],
 ].flat();
@@ -56,7 +56,7 @@ export async function forkService({ module, uwsgiOptions, ...request }: Service)
     async pause() {
       process.kill(-pid, 'SIGSTOP');
       // Signal delivery is asynchronous, so wait until all processes have stopped, or one could serve another request.
-      while ([pid, ...childrenOf(pid)].some((each) => stateOf(each) !== 'T')) await setImmediate();
+      while ([pid, ...childrenOf(pid)].some((each) => stateOf(each) !== 'T')) await systemClock.sleep(1);
     },
     resume() {
       if (stopping === undefined) process.kill(-pid, 'SIGCONT');

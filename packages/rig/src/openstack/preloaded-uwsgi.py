@@ -56,7 +56,7 @@ def become_server(request: dict) -> object:
         os.dup2(log.fileno(), 2)
     os.chdir(request['dir'])
     os.environ.update(request['environment'], HOME=request['dir'])
-    with socket.create_server(('127.0.0.1', request['port']), backlog=int(uwsgi.opt['listen'])) as listener:
+    with socket.create_server(('127.0.0.1', request['port']), backlog=100) as listener:
         listener.setblocking(False)
         os.dup2(listener.fileno(), uwsgi.sockets[0])
     loaded = service.load()

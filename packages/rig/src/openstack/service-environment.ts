@@ -1,6 +1,6 @@
 import { resolve } from 'node:path';
 
-export const SERVICE_CACHE = resolve(import.meta.dirname, '../../../../node_modules/.cache/quarry-glance');
+export const SERVICE_CACHE: string = resolve(import.meta.dirname, '../../../../node_modules/.cache/quarry-glance');
 
 /** Returns a clean environment for an OpenStack service, without inherited variables such as OS_* and proxies. */
 export function serviceEnvironment(dir: string): Record<string, string> {

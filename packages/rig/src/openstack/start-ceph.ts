@@ -42,7 +42,7 @@ export async function startCeph(dir: string, lifecycle: Lifecycle): Promise<Ceph
     const options = { env, prefix: ['setpriv', '--pdeathsig', 'KILL'], logFile: join(dir, `${command}.log`) };
     const daemon = startProcess(command, [command, '-d', ...args], options);
     failures.push(daemon.fails);
-    lifecycle.onClose(command, daemon.kill);
+    lifecycle.onClose(command, () => daemon.kill());
   };
 
   const clusterId = randomUUID();

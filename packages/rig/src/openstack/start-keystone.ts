@@ -41,7 +41,7 @@ async function create(dir: string): Promise<string> {
     await manage('db_sync');
     await manage('bootstrap', '--bootstrap-password', 'secret');
   });
-  await populateKeystone(keystone).finally(keystone.stop);
+  await populateKeystone(keystone).finally(() => keystone.stop());
   return keystone.database;
 }
 
