@@ -185,9 +185,11 @@ test('admits a cluster member while an unauthenticated client holds many idle co
   const silent = Array.from({ length: 400 }, () => connect(port, '127.0.0.1').on('error', () => {}));
   onTestFinished(() => silent.forEach((socket) => void socket.destroy()));
   await Promise.all(silent.map((socket) => once(socket, 'connect')));
-  const member = await startNode();
+  const member = await startNode({ dialTimeoutMs: 600_000 });
   await member.dial(node.peerId, node.addresses());
   expect(member.peers()).toEqual([node.peerId]);
+  // The member did not have to wait until the idle connections had timed out.
+  expect(silent.some((socket) => !socket.destroyed)).toBe(true);
 });
 
 test.for([600, 20_000])(
