@@ -109,32 +109,48 @@ test('a host gains little by reading over many connections and marking every req
   const { image, credentials, ofCached, ports, repeat, isRunning } = await prepareAttack();
   const { pack, descriptor } = ofCached;
   const honest = await site.hostile.start();
-  const compete = async (port: (typeof ports)[number], isMeasured: boolean): Promise<void> => {
-    const connections = await Promise.all(range(isMeasured ? 4 : 0).map(() => connectRaw(honest.credentials, port)));
-    let takenBytes = 0;
+  const setRates = async (rate: number): Promise<void> => {
+    await site.seeder.client.call(changeLimits, { originBytesPerSecond: rate, isClusterWide: true });
+    await nodes[0]?.client.call(changeLimits, { uploadBytesPerSecond: rate });
+  };
+  /** No response ends during the comparison, so the source's choices do not depend on this process's speed. */
+  const compareShares = async (port: (typeof ports)[number]): Promise<number> => {
+    const greedy = await Promise.all(range(12).map(() => connectRaw(credentials, port)));
+    const modest = await Promise.all(range(4).map(() => connectRaw(honest.credentials, port)));
+    const received = { greedy: 0, modest: 0 };
+    const request = async (name: keyof typeof received, connections: typeof greedy): Promise<void> => {
+      for (const { socket } of connections) {
+        socket.removeAllListeners('readable').on('data', ({ length }: Buffer) => (received[name] += length));
+        socket.resume().write(encodeRequest({ pack, isUrgent: name === 'greedy' }));
+      }
+      await until(() => received[name] > 0);
+    };
+    await request('greedy', greedy);
+    await request('modest', modest);
+    Object.assign(received, { greedy: 0, modest: 0 });
+    await until(() => received.greedy + received.modest > 500e3);
+    for (const { socket } of [...greedy, ...modest]) socket.destroy();
+    return received.greedy / received.modest;
+  };
+  // At a low rate, even a slow machine takes one turn at a time. The seeder has a quota, and a node an upload limit.
+  await setRates(80e3);
+  const ratios = await Promise.all(ports.slice(0, 2).map(compareShares)).finally(() => setRates(BYTES_PER_SECOND));
+  // Turns for each peer give about 1x, and turns for each connection 3x, or 11x with the urgent ones.
+  for (const ratio of ratios) expect(ratio).toBeLessThan(5);
+
+  const responses = ports.map((port) => {
+    const count = { started: 0 };
     repeat(12, async () => {
       const { socket, read } = await connectRaw(credentials, port);
       while (!socket.destroyed && isRunning()) {
         socket.write(encodeRequest({ pack, mask: Uint8Array.of(0x03), isUrgent: true }));
-        const { length } = await read(chunkOffset(descriptor, 2));
-        takenBytes += length;
+        count.started += Number((await read(chunkOffset(descriptor, 2))).length > 0);
       }
       socket.destroy();
     });
-    await until(() => takenBytes > 0);
-    if (!isMeasured) return;
-    // The source has the honest requests all the time, so its choices do not depend on this process's speed.
-    const wantedBytes = chunkOffset(descriptor, 8);
-    const before = takenBytes;
-    for (const { socket } of connections) socket.write(encodeRequest({ pack }));
-    for (const { length } of await Promise.all(connections.map(({ read }) => read(wantedBytes))))
-      expect(length).toBe(wantedBytes);
-    // Equal turns for each peer give 1x, and a source that is short of CPU time up to 3x. No fairness gives 11x.
-    expect((takenBytes - before) / (connections.length * wantedBytes)).toBeLessThan(6);
-    for (const { socket } of connections) socket.destroy();
-  };
-  // The seeder has a quota, and a node has an upload limit.
-  await Promise.all(ports.map((port, at) => compete(port, at < 2)));
+    return count;
+  });
+  await until(() => responses.every(({ started }) => started > 0));
   await expectDownloads(image);
 });
 
