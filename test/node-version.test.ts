@@ -7,6 +7,7 @@ import { transformSync } from 'esbuild';
 import { describe, expect, onTestFinished, test } from 'vitest';
 import manifest from '../package.json' with { type: 'json' };
 import { findRuntime } from '../tools/package/runtime.ts';
+import { describeIf } from './setup/describe-with.ts';
 import { pretendNodeVersion } from './setup/pretend-node-version.ts';
 
 const root = join(import.meta.dirname, '..');
@@ -37,7 +38,7 @@ describe('the required version', () => {
   );
 });
 
-describe.runIf(process.platform === 'linux')('packages', () => {
+describeIf(process.platform === 'linux' ? [] : ['Linux'], 'packages', () => {
   /** Describes a Node.js whose installation has these files beside `bin`. */
   function installationWith(files: Readonly<Record<string, string>>, variables = {}) {
     const directory = mkdtempDisposableSync(join(tmpdir(), 'quarry-node-'));

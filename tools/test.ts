@@ -90,8 +90,8 @@ const args = process.argv.slice(2);
 const isAll = args.includes('--all');
 const { filter, options } = parseCLI(['vitest', 'run', ...args.filter((arg) => arg !== '--all')]);
 const isChosen = filter.length > 0 || options.project !== undefined || options.testNamePattern !== undefined;
-// In a fast run, expensive property tests use fewer cases. See test/setup/property-runs.ts.
-if (!isAll && !isChosen) process.env.QUARRY_QUICK_TESTS = '1';
+// In a fast run outside CI, expensive property tests use fewer cases. See test/setup/property-runs.ts.
+if (!isAll && !isChosen && !process.env.CI) process.env.QUARRY_QUICK_TESTS = '1';
 if (options.coverage?.enabled) {
   // For coverage, daemons must run from source instead of the bundle. A compile cache would make it imprecise.
   process.env.QUARRY_TEST_DAEMON = join(import.meta.dirname, '../packages/daemon/src/main.ts');

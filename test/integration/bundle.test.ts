@@ -17,9 +17,14 @@ import { version } from '../../packages/daemon/src/version.ts';
 import { imageOfBytes, startSmallGlance } from './support/small-glance.ts';
 import { fetchImage } from '../../packages/daemon/src/features/fetch/fetch-image.ts';
 import { showMetrics, showStatus } from '../../packages/daemon/src/control/control-api.ts';
+import { describeIf } from '../setup/describe-with.ts';
 import { pretendNodeVersion } from '../setup/pretend-node-version.ts';
 
 const MIB = 2 ** 20;
+
+/** With coverage, daemons run from source. */
+const testBundle = (name: string, body: () => unknown) =>
+  describeIf(script === mainScript ? ['a run without coverage'] : [], 'the bundle', () => test(name, body));
 
 let cluster: Cluster | undefined;
 afterEach(async () => {
@@ -33,7 +38,7 @@ test('the bundle prints its version and help', async () => {
   expect(help).toMatchObject({ code: 0, out: expect.stringContaining('fetch') });
 });
 
-test.runIf(script !== mainScript)('the bundle prints one line on an older Node.js', () => {
+testBundle('the bundle prints one line on an older Node.js', () => {
   const args = [pretendNodeVersion('24.0.0'), script, '--version'];
   expect(spawnSync(process.execPath, args, { encoding: 'utf8' })).toMatchObject({
     status: 1,
@@ -76,10 +81,8 @@ test('a bundled node downloads an image from Glance', async () => {
 });
 
 // The limit is low enough to detect an additional worker thread. Shared memory is excluded, because it depends on other
-// processes. The test is skipped with coverage, where daemons run from source and need more memory.
-const canMeasure = process.platform === 'linux' && script !== mainScript;
-
-test.runIf(canMeasure)('an idle bundled node uses less than 68 MiB of private memory', async () => {
+// processes.
+testBundle('an idle bundled node uses less than 68 MiB of private memory', async () => {
   cluster = await createCluster({ command: [...daemonFlags, script] });
   const node = await cluster.startNode('node');
   await node.client.call(showStatus);

@@ -1,4 +1,4 @@
-/** Fraction of the cases that expensive property tests run under plain `npm test`. All other runs use every case. */
+/** Fraction of the cases that expensive property tests run under plain `npm test`. Other runs and CI use every case. */
 const QUICK_SHARE = 0.2;
 
 /** Returns the number of cases to run for a CPU-intensive property test. */

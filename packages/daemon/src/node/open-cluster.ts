@@ -38,10 +38,7 @@ export async function openCluster({ base, disk, operator, metricSpecs }: Cluster
   const { self, credentials, cache, catalog } = disk;
   const configured = config.network.linkBytesPerSecond;
   const linkBytesPerSecond = configured < Infinity ? configured : await findLinkSpeed();
-  const { metrics, observe } = openMetrics(
-    { logger, clock: base.clock, metricSpecs, directory: disk.cacheDirectory },
-    lifecycle,
-  );
+  const { metrics, observe } = openMetrics({ logger, clock, metricSpecs, directory: disk.cacheDirectory }, lifecycle);
   const swarmProblem = (): string | undefined => {
     const problem = swarm.dataFinding()?.problem;
     if (problem === 'receives-nothing' || problem === 'reaches-no-node') return problem;

@@ -1,13 +1,14 @@
 import { appendFile, mkdir, mkdtemp, rm, symlink, truncate, writeFile } from 'node:fs/promises';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
-import { findCommand, makeImages, runToEnd } from '@quarry/rig';
-import { afterAll, beforeAll, describe, expect, onTestFinished, test, vi } from 'vitest';
+import { makeImages, runToEnd } from '@quarry/rig';
+import { afterAll, beforeAll, expect, onTestFinished, test, vi } from 'vitest';
+import { describeWith } from '../../../../test/setup/describe-with.ts';
 import { ownImages } from '../../src/demo/demo-images.ts';
 
 const DATA_BYTES = 2 * 2 ** 20;
 
-describe.skipIf(!findCommand('qemu-img'))("the demo's inspection of the user's images", () => {
+describeWith(['qemu-utils'], "the demo's inspection of the user's images", () => {
   let directory: string;
   const at = (name: string): string => join(directory, name);
   const inspect = (...names: string[]) => ownImages(names.map(at));
