@@ -186,7 +186,8 @@ if $reuses; then
   [ -z "$kolla" ] || is_kolla "$kolla" || die "The running cloud has a different --kolla layout. Stop it with --stop."
 else
   ! is_populated . || die "The cloud \"$NAME\" is already running. Use it with --reuse, or stop it with --stop."
-  tools=(debootstrap jq iproute2 binutils podman crun)
+  tools=(mmdebstrap iproute2 binutils podman crun)
+  [[ ${selected[*]} != *boot-timings* ]] || tools+=(debootstrap)
   [ $instances = plain ] || tools+=(xfsprogs)
   "$CHECKOUT/deploy/install-test-packages.sh" "${tools[@]}" > /dev/null || exit 2
   rm -f "$CLOUD"/logs/*.log

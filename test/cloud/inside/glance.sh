@@ -33,6 +33,9 @@ buffer-size = 65535
 die-on-term = true
 enable-threads = true
 lazy-apps = true
+# The master imports most of the code once, and each worker still initializes its own application.
+shared-import = glance.common.wsgi_app
+shared-import = keystonemiddleware.auth_token
 thunder-lock = true
 INI
 install -D -m 0644 /dev/stdin /etc/systemd/system/glance-api.service.d/uwsgi.conf <<UNIT

@@ -8,6 +8,7 @@ is_volume_idle() { [[ $(volume_status "$1") =~ available|error ]]; }
 is_volume_deleted() { ! api GET "$CINDER/volumes/$1" > /dev/null 2>&1; }
 
 start_cinder() {
+  download_packages cinder-packages cinder-api cinder-scheduler cinder-volume
   on controller /shared/inside/cinder.sh api
   on c1 /shared/inside/cinder.sh volume
   wait_until 300 has_pool

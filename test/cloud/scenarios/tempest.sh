@@ -1,5 +1,5 @@
 # Runs OpenStack's own integration tests (Tempest) with Quarry enabled on both compute hosts. These steps are selected
-# by --tempest. They change Keystone's configuration and catalog, so they run after all other scenarios.
+# by --tempest. They change Keystone's catalog, so they run after all other scenarios.
 
 TEMPEST=$CLOUD/shared/tempest
 
@@ -13,17 +13,14 @@ FORMAT_TESTS='test_images_formats.*test_compute_(?!.*\((backing|data-file|unknow
 # These tests require a floating IP, a security group or a DNS server, so they also fail without Quarry.
 EXCLUDED_TESTS='ServerActionsTestJSON\.test_rebuild_server\[|security_group|test_task_create_fake_image_location'
 
-# install_tempest HOST: unpacks Tempest's packages without running their scripts. The hosts have no internet access, so
-# the tree that they were copied from downloads the packages.
+# install_tempest HOST: unpacks Tempest's packages without running their scripts.
 install_tempest() {
-  local debs=/var/cache/tempest deb
+  local deb
   [ ! -e "$CLOUD/$1/opt/has-tempest" ] || return 0
-  mkdir -p "$CLOUD/tree$debs/partial"
-  chroot "$CLOUD/tree" apt-get install -qq -y --download-only -o Dir::Cache::archives=$debs python3-tempest python3-stestr
-  for deb in "$CLOUD/tree$debs"/*.deb; do
+  download_packages tempest-packages python3-tempest python3-stestr
+  for deb in "$CLOUD"/shared/tempest-packages/*.deb; do
     dpkg-deb --fsys-tarfile "$deb" | tar -x --keep-directory-symlink -C "$CLOUD/$1"
   done
-  rm -r "$CLOUD/tree$debs"
   touch "$CLOUD/$1/opt/has-tempest"
 }
 
@@ -80,13 +77,7 @@ register_gateway() {
 
 prepare_controller() {
   local WHO=admin
-  # Each test class creates users, and without a cache, Keystone would use most of the CPU time.
-  if ! on controller grep -q '^backend = dogpile.cache.memory' /etc/keystone/keystone.conf; then
-    on controller crudini --inplace --set /etc/keystone/keystone.conf cache backend dogpile.cache.memory
-    on controller systemctl restart keystone
-    on controller runuser -u glance -- glance-manage db_load_metadefs > /dev/null
-    POLL_SECONDS=2 wait_until 200 api GET "$KEYSTONE/services" > /dev/null
-  fi
+  on controller runuser -u glance -- glance-manage db_load_metadefs > /dev/null
   api GET "$NOVA/flavors/one" > /dev/null 2>&1 || create_flavor one 1
   # Serves the image for the web-download import method.
   on controller systemd-run -q --collect --unit scenario-web python3 -m http.server -d /shared 80
