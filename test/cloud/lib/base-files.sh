@@ -24,7 +24,10 @@ was_placed() { node_log "$1" @0 | grep "$2.*placed a base file" > /dev/null; }
 check_base() {
   wait_until $ACTION_SECONDS is_complete "$1" "$2"
   is_from_quarry "$1" "$2" || was_placed "$1" "$2" || fail "the base file of $2 on $1 was written by Nova, not by Quarry"
-  on "$1" cmp "$(base_of "$2")" "/shared/$3"
+  # Unlike cmp, qemu-img skips the holes that both files have, but it ignores a different number of trailing zeros.
+  on "$1" qemu-img compare -q -U -f raw -F raw "$(base_of "$2")" "/shared/$3" &&
+    [ "$(on "$1" stat -L -c %s "$(base_of "$2")")" = "$(stat -c %s "$CLOUD/shared/$3")" ] ||
+    fail "the base file of $2 on $1 differs from $3"
 }
 
 # fetch_base HOST IMAGE [FLAVOR]: makes Quarry place the base file, by creating and deleting an instance.

@@ -58,12 +58,13 @@ init_of() { head -n 1 "$CGROUP/$1/init.scope/cgroup.procs" 2> /dev/null; }
 
 # on HOST COMMAND...: runs a command as root on a host.
 on() {
-  nsenter -t "$(init_of "$1")" -m -u -i -n -p -C \
-    env -i PATH=/usr/local/bin:/usr/sbin:/usr/bin HOME=/root LANG=C.UTF-8 "${@:2}"
+  local init_pid=''
+  read -r init_pid 2> /dev/null < "$CGROUP/$1/init.scope/cgroup.procs" || true # nsenter reports a host that is down.
+  nsenter -t "$init_pid" -m -u -i -n -p -C env -i PATH=/usr/local/bin:/usr/sbin:/usr/bin HOME=/root LANG=C.UTF-8 "${@:2}"
 }
 
 # The file "kolla" contains the name of the compute host that uses the Kolla layout, or "none".
-is_kolla() { [ "$1" = "$(cat "$CLOUD/kolla")" ]; }
+is_kolla() { [ "$1" = "$(< "$CLOUD/kolla")" ]; }
 layout_of() { if is_kolla "$1"; then echo kolla; else echo packages; fi; }
 nova_directory() { if is_kolla "$1"; then echo /etc/kolla/nova; else echo /etc/nova; fi; }
 nova_user() { on "$1" stat -c %u /var/lib/nova/instances; }
@@ -80,7 +81,7 @@ copy_tree() {
   local root=$CLOUD/$1 host
   mkdir "$root"
   cp -al "$CLOUD/tree/usr" "$root/" # Hard links are safe: dpkg replaces files instead of modifying them.
-  find "$CLOUD/tree" -mindepth 1 -maxdepth 1 ! -name usr -exec cp -a -t "$root" {} +
+  find "$CLOUD/tree" -mindepth 1 -maxdepth 1 ! -name usr -exec cp -a --sparse=always -t "$root" {} +
   echo "$1" > "$root/etc/hostname"
   tr -d - < /proc/sys/kernel/random/uuid > "$root/etc/machine-id"
   echo "127.0.0.1 localhost" > "$root/etc/hosts"

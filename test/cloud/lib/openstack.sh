@@ -22,7 +22,7 @@ new_token() {
 token() {
   local file=$CLOUD/token-${WHO:-alice}
   [ -n "$(find "$file" -mmin -20 -size +0 2> /dev/null)" ] || new_token > "$file"
-  cat "$file"
+  echo "$(< "$file")"
 }
 
 request() { https --fail-with-body --max-time 300 -H "X-Auth-Token: $(token)" "$@"; }
@@ -80,12 +80,20 @@ backing_of() { on "$(host_of "$1")" qemu-img info -U --output=json "$INSTANCES/$
 has_status() { [ "$(state_of "$1")" = "$2 null" ]; }
 is_deleted() { ! WHO=admin api GET "$NOVA/servers/$1" > /dev/null 2>&1; }
 
+# Polls Nova's database, because an API request costs ten times as much CPU time.
+has_no_task() {
+  [ -z "$(sql "select 1 from nova_api.build_requests where instance_uuid = '$1' union select 1 from nova.instances
+    where uuid = '$1' and not deleted and (task_state is not null or vm_state in ('building', 'shelved'))")" ]
+}
+
 # BUILD and SHELVED are intermediate states between two tasks.
-is_idle() { [[ $(state_of "$1") =~ ^([A-Z_]+)\ null$ && ! ${BASH_REMATCH[1]} =~ ^(BUILD|SHELVED)$ ]]; }
-wait_for_idle() { POLL_SECONDS=1 wait_until $ACTION_SECONDS is_idle "$1"; }
+is_idle() { has_no_task "$1" && [[ $(state_of "$1") =~ ^([A-Z_]+)\ null$ && ! ${BASH_REMATCH[1]} =~ ^(BUILD|SHELVED)$ ]]; }
+wait_for_idle() { POLL_SECONDS=0.5 wait_until $ACTION_SECONDS is_idle "$1"; }
 
 # settle SERVER STATUS: waits until the server has no task in progress. Fails unless it then has this status.
 settle() {
+  POLL_SECONDS=0.5 within $ACTION_SECONDS has_no_task "$1" || fail "server $1 is still $(state_of "$1")"
+  ! has_status "$1" "$2" || return 0
   wait_for_idle "$1"
   has_status "$1" "$2" || fail "server $1 is $(state_of "$1"), expected $2"
 }
@@ -146,8 +154,16 @@ delete_everything() {
 
 # Guests. The file guest-SERVER contains the console line from the last boot that was checked.
 
-guest_line() { on "$2" cat "$INSTANCES/$1/console.log" 2> /dev/null | grep -ao 'GUEST .* end' | tail -n 1; }
-last_line() { cat "$CLOUD/guest-$1" 2> /dev/null || true; }
+# guest_line SERVER HOST: is polled during every boot, so it starts as few processes as possible.
+guest_line() {
+  local init_pid line found=''
+  read -r init_pid < "$CGROUP/$2/init.scope/cgroup.procs" || return 0
+  while IFS= read -r line || [ -n "$line" ]; do
+    if [[ $line =~ GUEST\ .*\ end ]]; then found=${BASH_REMATCH[0]}; fi
+  done 2> /dev/null < "/proc/$init_pid/root$INSTANCES/$1/console.log" || true # The guest may not have started yet.
+  echo "$found"
+}
+last_line() { [ ! -e "$CLOUD/guest-$1" ] || echo "$(< "$CLOUD/guest-$1")"; }
 has_new_line() {
   local line
   line=$(guest_line "$1" "$2")

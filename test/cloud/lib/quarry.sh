@@ -48,7 +48,7 @@ check_approved() {
 install_quarry() {
   on_each "${HOSTS[*]}" install_package
   on controller /shared/inside/seeder.sh
-  POLL_SECONDS=2 wait_until 120 has_join_command
+  POLL_SECONDS=1 wait_until $ACTION_SECONDS has_join_command
   on_each "${COMPUTES[*]}" join_cluster
   on_each "${COMPUTES[*]}" reserve_disk
   use_mode prepared
@@ -94,18 +94,24 @@ nova_settings() {
   [ "$1" != lazy ] || printf 'baseFiles = "lazy"\n'
 }
 
+# enable_unit HOST UNIT: enables and starts a unit. "systemctl enable" reloads systemd even if nothing has changed.
+enable_unit() {
+  on "$1" systemctl is-enabled -q "$2" || on "$1" systemctl enable -q "$2"
+  on "$1" systemctl start "$2"
+}
+
 # configure_node HOST MODE
 configure_node() {
   local file=$CLOUD/$1/etc/quarry/quarry.d/nova.toml settings
   settings=$(nova_settings "$2")
-  [ -z "$settings" ] || on "$1" systemctl enable -q --now quarry-writer.socket
+  [ -z "$settings" ] || enable_unit "$1" quarry-writer.socket
   if [ "$settings" != "$(cat "$file" 2> /dev/null)" ]; then
     echo "$settings" > "$file"
     on "$1" systemctl restart quarry-node
     [ -n "$settings" ] || on "$1" systemctl disable -q --now quarry-writer.socket quarry-writer.service
   fi
   case $2 in
-    prepared | lazy) on "$1" systemctl enable -q --now quarry-fuse ;;
+    prepared | lazy) enable_unit "$1" quarry-fuse ;;
     whole) on "$1" systemctl disable -q --now quarry-fuse ;;
     *) on "$1" systemctl disable -q quarry-fuse ;;
   esac
@@ -167,7 +173,7 @@ reset_cloud() {
 
 # seeder_metric NAME: prints one of the seeder's metrics, summed over all labels.
 seeder_metric() {
-  on controller quarry status --metrics |
+  on controller curl -fsS --unix-socket /var/lib/quarry/control.sock http://quarry/metrics |
     awk -F '[{ ]' -v name="$1" '$1 == name { sum += $NF } END { if (NR == 0) exit 1; printf "%.0f", sum }'
 }
 

@@ -79,9 +79,8 @@ seeder_can_only_read() {
       '{application_credential: {name: "wider"}}'
     expect_status "$refused" "$token" GET "$NOVA/servers"
   done
-  doctor_reports controller 'sees the images of all projects'
-  doctor_reports controller 'create images or modify their metadata'
-  doctor_reports controller 'denies deletion and all other writes'
+  doctor_reports controller 'sees the images of all projects' 'create images or modify their metadata' \
+    'denies deletion and all other writes'
   diff <(echo "$before") <(all_images) || fail "the images have changed"
 }
 

@@ -24,7 +24,13 @@ change_nova() {
   change_unit "$1" nova-compute "$setting"
 }
 
-doctor_reports() { prints "$2" "$1" quarry doctor --quick --verbose || fail "doctor on $1 did not report: $2"; }
+# doctor_reports HOST PATTERN...
+doctor_reports() {
+  local text pattern
+  text=$(on "$1" quarry doctor --quick --verbose 2>&1) || true
+  echo "$text"
+  for pattern in "${@:2}"; do grep -q "$pattern" <<< "$text" || fail "doctor on $1 did not report: $pattern"; done
+}
 
 # c2 uploads directly to Glance, and downloads with the plug-in.
 scenario plug-in
