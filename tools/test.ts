@@ -57,7 +57,8 @@ function createProgress(): Reporter {
     },
     onTestCaseResult(test) {
       const [error] = test.result().errors ?? [];
-      if (error) console.log(`  failed: ${test.module.relativeModuleId} > ${test.name}: ${error.message.slice(0, 500)}`);
+      if (error)
+        console.log(`  failed: ${test.module.relativeModuleId} > ${test.name}: ${error.message.slice(0, 500)}`);
     },
     onTestModuleEnd(module) {
       const step = (count: number): number => Math.floor(count / files / PROGRESS_STEP);

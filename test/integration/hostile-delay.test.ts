@@ -311,7 +311,7 @@ function noiseOpening(): Buffer {
 }
 
 /** Records the first TLS handshake message for a data port. Replaying the message costs the sender nothing. */
-async function recordTlsOpening(own: Credentials, { peer, port }: Parameters<typeof connectRaw>[1]) {
+async function recordTlsOpening(own: Credentials, { peer }: Parameters<typeof connectRaw>[1]) {
   const recorded = Promise.withResolvers<Buffer>();
   const server = createServer((socket) => socket.once('data', recorded.resolve).once('data', () => socket.destroy()));
   await once(server.listen(0, '127.0.0.1'), 'listening');

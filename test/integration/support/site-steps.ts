@@ -84,13 +84,13 @@ export async function startUnshelveHosts(site: Site, options?: SiteHostOptions) 
     shelving,
     host,
     /** Resolves once the seeder has the image and its raw image. */
-    async publish(disk: string, visibility: 'community' | 'shared'): Promise<SiteImage> {
+    async publish(this: void, disk: string, visibility: 'community' | 'shared'): Promise<SiteImage> {
       const image = await site.publish(disk, { visibility });
       await seeder.seed(image.id, { getsRawImage: true });
       return image;
     },
     /** Resolves once the snapshot and its raw image are signed. */
-    async shelve(disk: string, base: SiteImage): Promise<SiteSnapshot> {
+    async shelve(this: void, disk: string, base: SiteImage): Promise<SiteSnapshot> {
       const snapshot = await site.shelve(shelving, disk, base);
       await hasSigned(shelving.node(), [snapshot.id]);
       await until(() => seeder.hasRawImage(snapshot.id));

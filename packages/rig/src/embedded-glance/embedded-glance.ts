@@ -73,7 +73,7 @@ export interface EmbeddedGlance {
   readonly server: Server;
   failing: GlanceFailure;
   /** Creates an image's metadata without a request. Its status is `queued`, unless `properties` set another. */
-  add(id: string, properties: Readonly<Record<string, unknown>>): ImageJson;
+  add(this: void, id: string, properties: Readonly<Record<string, unknown>>): ImageJson;
 }
 
 const TOKEN_TTL_MS = 86_400_000;

@@ -36,7 +36,7 @@ export interface Cluster extends AsyncDisposable {
   skip(ms: number): void;
   /** Like `until`, but skips `stepMs` each time the condition does not hold. */
   skipUntil(stepMs: number, holds: () => boolean | Promise<boolean>): Promise<void>;
-  stop(): Promise<void>;
+  stop(this: void): Promise<void>;
 }
 
 export interface Member {

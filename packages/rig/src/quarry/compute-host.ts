@@ -47,7 +47,7 @@ export interface ComputeHost {
   /** Nova's `instances_path`. */
   readonly instances: string;
   readonly standby: StandbyHost | undefined;
-  /** These three return the service that was started last, and throw if there is none. */
+  /** Each of the next three methods returns the service that was started last, and throws if there is none. */
   node(): GatewayNode;
   writer(): RunningWriter;
   files(): FuseService;
@@ -59,7 +59,7 @@ export interface ComputeHost {
   /** Runs a command against this host's node. */
   run(...args: string[]): Promise<Outcome>;
   /** Stops all services without waiting for the cluster. */
-  stop(): Promise<void>;
+  stop(this: void): Promise<void>;
 }
 
 type WriterChanges = NonNullable<HostOptions['writer']> & { readonly env?: NodeJS.ProcessEnv };
@@ -187,8 +187,11 @@ class Service<Instance> {
   }
 
   set(instance: Instance, ended?: Promise<void>): void {
-    this.running = this.#last = instance;
-    const forget = (): void => void (this.running === instance && (this.running = undefined));
+    this.running = instance;
+    this.#last = instance;
+    const forget = (): void => {
+      if (this.running === instance) this.running = undefined;
+    };
     ended?.then(forget, forget);
   }
 

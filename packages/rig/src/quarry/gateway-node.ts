@@ -1,6 +1,6 @@
 import type { ImageListing } from '@quarry/summaries';
-import { systemClock } from '@quarry/runtime';
 import { findFreePort } from '../system/free-port.ts';
+import { until } from '../system/until.ts';
 import type { Cluster, Launch, Member } from './cluster.ts';
 import { listImages } from '@quarry/daemon';
 
@@ -9,9 +9,6 @@ export interface GatewayNode extends Member {
   /** The gateway's URL, as used in Nova's `[glance] endpoint_override`. */
   readonly url: string;
 }
-
-const WITHIN_MS = 60_000;
-const POLL_MS = 50;
 
 export async function startGatewayNode(
   cluster: Cluster,
@@ -42,12 +39,9 @@ export function hasSigned(node: Member, images: readonly string[]): Promise<void
   return lists(node, images, ({ isTrusted, localBytes }) => isTrusted && localBytes !== undefined);
 }
 
-async function lists(node: Member, images: readonly string[], counts: (image: ImageListing) => boolean): Promise<void> {
-  const deadline = AbortSignal.timeout(WITHIN_MS);
-  for (;;) {
-    const listed = await node.client.call(listImages, {}, { signal: deadline });
-    const known = new Set(listed.filter(counts).map(({ image }) => image));
-    if (images.every((id) => known.has(id))) return;
-    await systemClock.sleep(POLL_MS, { signal: deadline });
-  }
+function lists(node: Member, images: readonly string[], counts: (image: ImageListing) => boolean): Promise<void> {
+  return until(async () => {
+    const known = new Set((await node.client.call(listImages, {})).filter(counts).map(({ image }) => image));
+    return images.every((id) => known.has(id));
+  });
 }

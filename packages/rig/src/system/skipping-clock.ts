@@ -18,7 +18,8 @@ export function createSkippingClock(dateShiftMs = 0): SkippingClock {
   const rearms = new Set<() => void>();
   const after: Clock['after'] = (ms, callback, options) => {
     if (ms < MIN_SKIPPED_MS || ms === Infinity) return systemClock.after(ms, callback, options);
-    const [dueMs, ripeMs] = [now() + ms, systemClock.now() + MIN_AGE_MS];
+    const dueMs = now() + ms;
+    const ripeMs = systemClock.now() + MIN_AGE_MS;
     const fire = (): void => {
       rearms.delete(rearm);
       callback();

@@ -40,7 +40,8 @@ export function relay(client: Socket, port: number): void {
   const server = connect(port, '127.0.0.1').setNoDelay(true);
   client.pipe(server).pipe(client);
   server.on('error', () => client.destroy());
-  client.on('error', () => {}).on('close', () => server.destroy());
+  client.on('error', () => {}); // the close event follows
+  client.on('close', () => server.destroy());
 }
 
 export interface TlsFront {

@@ -151,7 +151,7 @@ export async function startTopology(context: RunContext, options: ClusterOptions
   isComplete = true;
   await awaitCluster(context, [...seeders, ...nodes.filter((node) => node !== undefined)]);
   const writers = context.instancesOf
-    ? [...computeHosts].map(([host, { writer }]) => ({ pid: writer().pid, host }))
+    ? [...computeHosts].map(([host, services]) => ({ pid: services.writer().pid, host }))
     : [];
   const processes = (): WatchedProcess[] => Array.from(running, ({ pid, host }) => ({ pid, host }));
   return { nodes, seeders, bundle, startNode, processes, writers };
