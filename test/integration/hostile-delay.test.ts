@@ -1,6 +1,6 @@
 // One of six hosts tries to delay the downloads of the others. It has one certificate, and any number of connections,
-// addresses and uncertified keys. Each test checks that the downloads finish without Glance, and counts how much the
-// attacker gets. packages/tracker/test/scheduler/storms.test.ts bounds the scheduler's delays on a virtual clock.
+// addresses and uncertified keys. Each test checks that the downloads finish, and counts how much the attacker
+// gets. packages/tracker/test/scheduler/storms.test.ts bounds the scheduler's delays on a virtual clock.
 import { randomBytes } from 'node:crypto';
 import { once } from 'node:events';
 import { connect, createServer, type AddressInfo } from 'node:net';

@@ -22,7 +22,7 @@ async function logged(
     const log = createLog({ format: '${format}', level: '${level}' });
     const TOKEN = '${TOKEN}';
     ${script}`;
-  const args = ['--conditions=source', '--disable-warning=ExperimentalWarning', '--input-type=module', '-e', text];
+  const args = ['--conditions=source', '--input-type=module', '-e', text];
   return (await promisify(execFile)('sh', ['-c', shell, 'sh', process.execPath, ...args], { cwd: root })).stderr;
 }
 

@@ -54,7 +54,7 @@ const LAST_CHARACTERS = 4000;
 
 /** Returns the command that runs a TypeScript file or a bundle with the current Node.js executable. */
 export function nodeCommand(script: string, ...args: readonly string[]): readonly string[] {
-  return [process.execPath, '--conditions=source', '--disable-warning=ExperimentalWarning', script, ...args];
+  return [process.execPath, '--conditions=source', script, ...args];
 }
 
 /** The extension of the harness's own scripts, which depends on whether it runs from a bundle. */

@@ -1,7 +1,6 @@
 /** Wires up this host's reporter and the table in which the tracker stores the reports of all hosts. */
 import { join } from 'node:path';
-import { toStoredDays } from '@quarry/download/history';
-import { notableDownloads } from '@quarry/download/history';
+import { notableDownloads, toStoredDays } from '@quarry/download/history';
 import { readSaved } from '@quarry/runtime';
 import type { Lifecycle } from '@quarry/runtime';
 import { createSaver } from '../../common/state-file.ts';
