@@ -49,11 +49,11 @@ export async function unshelve(
 export async function destroy(host: Host, image: Image, options: Abortable): Promise<void> {
   const directory = dirname(diskPathOf(host, image));
   // Wait for the disk writer to remove its marker files. If the files disappeared earlier, it would assume that Nova
-  // had failed.
+  // had failed. The `.quarry-idle` marker stays for as long as the link to the lazy file.
   await waitFor(async () => {
     const names = [...(await readdir(directory)), ...(await readdir(dirname(host.baseFile)))];
-    return names.find((name) => name.includes('.quarry'));
+    return names.find((name) => name.includes('.quarry') && !name.endsWith('.quarry-idle'));
   }, options);
-  await host.nova.destroy(instanceOf(image));
   await rm(host.nova.baseFileOf(image.id));
+  await host.nova.destroy(instanceOf(image));
 }
