@@ -63,7 +63,9 @@ export async function startSite(options: BenchOptions, root: string, lifecycle: 
   lifecycle.onClose('the daemons', () => cluster.stop());
   const limits = ['--link-rate=25Gbit/s', '--origin-rate=unlimited', '--min-free=0'];
   const common = [`--glance-ca-file=${caFile}`, NO_RAW_IMAGES, ...limits];
-  const seeder = await cluster.startSeeder([], ['--origin=glance', `--origin-url=${front.url}`, ...common]);
+  const origin = ['--origin=glance', `--origin-url=${front.url}`];
+  // Without `--single-group`, the seeder would refuse to prefetch a private image that no host has requested.
+  const seeder = await cluster.startSeeder([], [...origin, '--single-group', ...common]);
   const gateway = `127.0.0.1:${await findFreePort()}`;
   const flags = [`--bootstrap=${seeder.address}`, ...common];
   const node = (await startHost(cluster, 'node', { glanceUrl: front.url, gateway, flags })).node();
