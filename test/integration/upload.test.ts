@@ -107,16 +107,16 @@ describeWithGlance('an upload through the gateway', () => {
     const nobody = '1c6b6b63-6f37-4d4a-9d6e-2f0f8b2f6a10';
     const responses = async (to: string): Promise<unknown[]> => {
       const id = await createQueued();
-      // Glance rejects an invalid Content-Type without reading the body. Omit the body to avoid EPIPE.
-      const wrongTypeBytes = to === glance.url ? 0 : MIB;
+      // Glance rejects three of these uploads without reading the body. Omit the body to avoid EPIPE.
+      const unreadBytes = to === glance.url ? 0 : MIB;
       // Glance resets the connection if much of a rejected body is unread, so exceed its limit by only one byte.
       const oversizedBytes = to === glance.url ? 16 * MIB + 1 : 40 * MIB;
       const all = [
-        await put(to, id, wrongTypeBytes, { 'Content-Type': 'text/plain' }),
-        await put(to, nobody, MIB),
+        await put(to, id, unreadBytes, { 'Content-Type': 'text/plain' }),
+        await put(to, nobody, unreadBytes),
         await put(to, id, oversizedBytes), // exceeds image_size_cap
         await put(to, id, MIB),
-        await put(to, id, MIB),
+        await put(to, id, unreadBytes),
       ];
       return all.map(({ status, body, headers }) => [status, body.replaceAll(id, 'ID'), headers['content-type']]);
     };
