@@ -2,6 +2,7 @@
 import functools
 import importlib
 import sqlite3.dbapi2
+import threading
 
 import glance_store.backend
 import oslo_log.log
@@ -38,4 +39,11 @@ for name in PRELOADED:
 glance_store.backend._list_opts()  # imports every store's driver
 sqlalchemy.orm.configure_mappers()
 
-load = init_app
+
+def load() -> object:
+    """Waits for Glance's staging cleanup thread. Workers that fork while it holds SQLite's mutex would deadlock."""
+    before = set(threading.enumerate())
+    application = init_app()
+    for thread in set(threading.enumerate()) - before:
+        thread.join()
+    return application
