@@ -101,7 +101,7 @@ test('a host sends no problems to a node that acts as the tracker', async () => 
   expect(node.counts.updates).toBe(0);
 });
 
-test('a host that does not report is not taken for healthy', async () => {
+test('a host that has not reported is not shown as healthy', async () => {
   const cluster = createLocalCluster();
   const seeder = addHost(cluster, 'A', { role: 'seeder' });
   cluster.add('c').start();
